@@ -13,6 +13,7 @@ import { LeaderError, ServiceError } from "../raft/routing/errors.js";
 import { CONDITIONS, type ErrorFacts, factsOf, withFacts } from "../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../raft/runtime/errors.js";
 import { type ErrorReason, REASONS, type ReasonRow, type WriteOutcome } from "../raft/runtime/outcomes.js";
+import { ownMetadata } from "../rpc/wire/error-metadata.js";
 import { messageOf } from "../util/thrown.js";
 import { endToEndHeaders } from "./end-to-end-headers.js";
 import { factsInMessage } from "./older-nodes.js";
@@ -80,7 +81,7 @@ export function toConnectError(
   leader: LeaderView,
   requestId = "",
 ): ConnectError {
-  if (error instanceof ConnectError) return copyOfPeerError(error);
+  if (error instanceof ConnectError) return copyOf(error, ownMetadata(error));
   const reason = reasonOf(error);
   const { outcome } = error instanceof RaftNodeError ? error : REASONS[reason];
   const cause = LACKS_LEADER.has(reason) && leader.leaderId === undefined ? leader.copyWarning : undefined;
@@ -149,9 +150,13 @@ export function withUnknownOutcome(error: ConnectError): ConnectError {
   return error;
 }
 
-/** A received error carries the protocol headers of the response that it came in, which must not be sent on. */
-function copyOfPeerError(error: ConnectError): ConnectError {
-  const copy = new ConnectError(error.rawMessage, error.code, endToEndHeaders(error.metadata));
+/** Makes the leader's response to a forwarded call this node's own error, so that the caller gets the metadata of the leader's handler. */
+export function adoptLeaderError(error: unknown): unknown {
+  return error instanceof ConnectError ? copyOf(error, error.metadata) : error;
+}
+
+function copyOf(error: ConnectError, metadata: Headers): ConnectError {
+  const copy = new ConnectError(error.rawMessage, error.code, endToEndHeaders(metadata));
   // With its schema, a detail is also readable in JSON responses.
   copy.details = error.details.map((detail) => ("type" in detail ? decoded(detail) : detail));
   return copy;

@@ -11,6 +11,7 @@ import {
 } from "@connectrpc/connect/protocol-connect";
 import { HeaderList } from "../http-stream.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
+import { ownMetadata, withOwnMetadata } from "../wire/error-metadata.js";
 import { type Frame, FrameTooLarge, framed } from "../wire/message-frames.js";
 import { Pieces } from "../wire/pieces.js";
 import { BINARY, type Codec, JSON_CODEC } from "./codecs.js";
@@ -34,7 +35,8 @@ export const CONNECT_STREAM_JSON = streamProtocol(JSON_CODEC);
 
 /** Returns the last frame of a stream. */
 export function endStreamFrame(error: ConnectError | undefined, trailers: Headers = new Headers()): Buffer {
-  return framed(Buffer.from(JSON.stringify(endStreamToJson(trailers, error, undefined))), endStreamFlag);
+  const json = endStreamToJson(trailers, error && withOwnMetadata(error), undefined);
+  return framed(Buffer.from(JSON.stringify(json)), endStreamFlag);
 }
 
 /** Reads a GET request, whose query holds the message and replaces some headers. Returns undefined for an unknown encoding. */
@@ -86,7 +88,7 @@ function unaryProtocol(codec: Codec): Protocol {
       const { flags, body } =
         "body" in outcome ? outcome : { flags: 0, body: errorToJsonBytes(outcome, undefined) };
       let { headersSet } = metadata;
-      if (error !== undefined) headersSet = new Headers([...(headersSet ?? []), ...error.metadata]);
+      if (error !== undefined) headersSet = new Headers([...(headersSet ?? []), ...ownMetadata(error)]);
       const encoding = flags === compressedFlag ? metadata.encoding : undefined;
       const type = `application/${error === undefined ? codec.name : "json"}`;
       const fields = responseFields({ headersSet, encoding }, type, header);

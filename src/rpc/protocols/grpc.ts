@@ -4,6 +4,7 @@ import type { ConnectError } from "@connectrpc/connect";
 import { parseTimeout, setTrailerStatus } from "@connectrpc/connect/protocol-grpc";
 import { trailerFlag, trailerSerialize } from "@connectrpc/connect/protocol-grpc-web";
 import { HeaderList, type HttpStream } from "../http-stream.js";
+import { withOwnMetadata } from "../wire/error-metadata.js";
 import { framed } from "../wire/message-frames.js";
 import { BINARY, type Codec, JSON_CODEC } from "./codecs.js";
 import {
@@ -79,7 +80,7 @@ function hasOwnHeaders({ headersSet }: ResponseMetadata): boolean {
 }
 
 function withStatus(trailers: Headers | undefined, error: ConnectError | undefined): Headers {
-  const result = setTrailerStatus(new Headers(trailers), error);
+  const result = setTrailerStatus(new Headers(trailers), error && withOwnMetadata(error));
   // connect-es escapes the message as for a URL. grpc-js decodes only what the specification escapes, and would show the rest.
   if (error !== undefined) result.set("grpc-message", escapeMessage(error.rawMessage));
   return result;

@@ -18,7 +18,7 @@ import {
 } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { ErrorDetail_Outcome } from "../../gen/service_pb.js";
-import { errorDetail } from "../../protocol/connect-errors.js";
+import { adoptLeaderError, errorDetail } from "../../protocol/connect-errors.js";
 import { endToEndHeaders } from "../../protocol/end-to-end-headers.js";
 import {
   ensureIdempotencyKey,
@@ -243,7 +243,7 @@ async function* proxyStream(
 
 /** Every error that the leader sends has an ErrorDetail, which is at least the mark of a handler's error. */
 function upstreamFailure(error: unknown): unknown {
-  if (errorDetail(error) !== undefined) return error;
+  if (errorDetail(error) !== undefined) return adoptLeaderError(error);
   const problem = `the stream to the leader failed: ${ConnectError.from(error).rawMessage}`;
   return new RaftNodeError("nodeStopped", problem, { cause: error });
 }

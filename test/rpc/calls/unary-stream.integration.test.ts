@@ -43,7 +43,6 @@ function routes(router: ConnectRouter): void {
             throw new ConnectError("no", Code.NotFound, {
               "content-type": "application/json",
               "content-length": "3",
-              "x-meta": "a",
             });
           case "unexpected":
             throw new Error("secret");

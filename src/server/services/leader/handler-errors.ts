@@ -4,6 +4,7 @@
 import { ConnectError } from "@connectrpc/connect";
 import { ErrorDetailSchema } from "../../../gen/service_pb.js";
 import { errorDetail } from "../../../protocol/connect-errors.js";
+import { ownMetadata } from "../../../rpc/wire/error-metadata.js";
 
 /** The mark is the first ErrorDetail. Nodes of all versions pass on an unknown reason and never retry it. */
 const MARK = { reason: "handlerError" };
@@ -24,7 +25,7 @@ export function isMarked(error: unknown): boolean {
 }
 
 function withDetails(error: ConnectError, details: ConnectError["details"]): ConnectError {
-  const copy = new ConnectError(error.rawMessage, error.code, error.metadata, undefined, error.cause);
+  const copy = new ConnectError(error.rawMessage, error.code, ownMetadata(error), undefined, error.cause);
   copy.details = details;
   return copy;
 }

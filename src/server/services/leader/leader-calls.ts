@@ -2,7 +2,7 @@
 
 import type { HandlerContext } from "@connectrpc/connect";
 import { ReadConsistency } from "../../../gen/service_pb.js";
-import { type CallPurpose, errorDetail } from "../../../protocol/connect-errors.js";
+import { adoptLeaderError, type CallPurpose, errorDetail } from "../../../protocol/connect-errors.js";
 import { ShuttingDown } from "../../../raft/routing/errors.js";
 import {
   type Forwarding,
@@ -141,7 +141,9 @@ export class LeaderCalls {
       },
       (error: unknown) => {
         pooled?.release();
-        throw errorDetail(error) === undefined ? noResponse(error, address, request, dialer) : error;
+        throw errorDetail(error) === undefined
+          ? noResponse(error, address, request, dialer)
+          : adoptLeaderError(error);
       },
     );
   }

@@ -1,10 +1,13 @@
 // Tests what a client sees when it calls an application's Connect service on a follower of three real nodes.
 
 import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { StringValueSchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, createClient, type Interceptor, type ServiceImpl } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
-import { describe, expect, test } from "vitest";
+import { connectNodeAdapter, createConnectTransport } from "@connectrpc/connect-node";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { ErrorDetail_Outcome } from "../../../../src/advanced.js";
 import {
   ChangesCompacted,
@@ -69,6 +72,21 @@ function expectOwnError(error: ConnectError, code: Code): void {
   expect(error.metadata.get("x-owner")).toBe("shop");
 }
 
+/** Returns a call of another server, which fails with a cookie and the headers of HTTP/1.1. */
+async function failingService(): Promise<() => Promise<{ value: string }>> {
+  const create = (): never => {
+    const error = ownError(Code.NotFound);
+    error.metadata.set("set-cookie", "session=secret");
+    throw error;
+  };
+  const server = createServer(connectNodeAdapter({ routes: (router) => router.service(Topics, { create }) }));
+  onTestFinished(() => void server.close());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const baseUrl = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const client = createClient(Topics, createConnectTransport({ httpVersion: "1.1", baseUrl }));
+  return () => client.create({});
+}
+
 describe.each([
   ["without interceptors", undefined],
   ["with an interceptor", [addsHeader]],
@@ -125,6 +143,33 @@ describe.each([
     const unexpected = { code: Code.Internal, rawMessage: "internal error" };
     expect(await errorOf(client.touch({ value: "bug" }))).toMatchObject(unexpected);
     expect(runs).toBe(4 * CODES.length + 1);
+  });
+
+  test("another service's error keeps its code, message and details, but none of its headers", async () => {
+    const call = await failingService();
+    async function* watch(): AsyncGenerator<{ value: string }> {
+      yield await call();
+    }
+    const { leader, follower } = await cluster(
+      (replica) => ({
+        ...forwardToLeader(replica, Topics, { create: call, watch }),
+        touch: (_, context) => replica.calls.own(context, call),
+      }),
+      interceptors,
+    );
+    const transports = PROTOCOLS.flatMap((protocol) => [
+      transportTo(leader, protocol),
+      transportTo(follower, protocol),
+    ]);
+    for (const transport of transports) {
+      const client = createClient(Topics, transport);
+      const calls = [client.create({}), client.touch({}), valuesOf(client.watch({}))];
+      for (const error of await Promise.all(calls.map((each) => errorOf(each)))) {
+        expect(error).toMatchObject({ code: Code.NotFound, rawMessage: "the topic exists" });
+        expect(error.findDetails(StringValueSchema)).toMatchObject([{ value: "orders" }]);
+        expect([error.metadata.get("set-cookie"), error.metadata.get("x-owner")]).toEqual([null, null]);
+      }
+    }
   });
 
   test("a RaftNodeError in a route that is not forwarded says whether a retry is safe", async () => {

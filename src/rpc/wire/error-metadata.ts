@@ -1,0 +1,34 @@
+// Selects the metadata that a response may take from an error. A client's error holds all headers of the response that it came in, so a
+// handler that lets it pass would send another service's cookies and framing. The rules are those of connect-node 2.4.
+
+import { ConnectError } from "@connectrpc/connect";
+
+/** The headers that HTTP and the RPC protocols set themselves. Those of a connection are also illegal in HTTP/2. */
+const PROTOCOL_HEADERS: readonly RegExp[] = [
+  /^(content-(type|length|encoding)|accept-encoding|date|host|trailer|user-agent)$/,
+  /^(connection|keep-alive|proxy-connection|te|transfer-encoding|upgrade)$/,
+  /^connect-(content-encoding|accept-encoding|timeout-ms|protocol-version)$/,
+  /^grpc-(encoding|accept-encoding|timeout|status|message|status-details-bin)$/,
+];
+
+/** Returns none of the metadata of an error that a client has received, and the application's own headers of any other. */
+export function ownMetadata(error: ConnectError): Headers {
+  if (wasReceived(error)) return new Headers();
+  const isOwn = (name: string): boolean => !PROTOCOL_HEADERS.some((pattern) => pattern.test(name));
+  return new Headers([...error.metadata].filter(([name]) => isOwn(name)));
+}
+
+/** Returns the error with only its `ownMetadata`. One without metadata, such as a refusal under overload, costs no copy. */
+export function withOwnMetadata(error: ConnectError): ConnectError {
+  if ([...error.metadata].length === 0) return error;
+  const copy = new ConnectError(error.rawMessage, error.code, ownMetadata(error), undefined, error.cause);
+  copy.details = error.details;
+  return copy;
+}
+
+function wasReceived(error: ConnectError): boolean {
+  const mark: unknown = Reflect.get(error, "isWireError");
+  if (typeof mark === "boolean") return mark;
+  // Older versions of Connect have no mark, but every response has one of these headers.
+  return error.metadata.has("content-type") || error.metadata.has("grpc-status");
+}
