@@ -66,7 +66,7 @@ describe.each<[string, TableKey[], (rows: Rows) => unknown, RegExp, number]>([
   ["a bigint for a number", NUMBERS, inTable({ end: 2n }), /end has another type/, 0],
   ["a key in an array", NUMBERS, inTable({ end: [2] }), /end has another type/, 0],
   ["a number for a tuple", TUPLES, inTable({ start: 2 }), /start has another type/, 0],
-  ["text late in a tuple", [[0, 1], ...TUPLES], inTable({ end: [1, "2"] }), /another type/, 0],
+  ["text late in a tuple", [[0, 1], ...TUPLES], inTable({ prefix: [], end: [1, "2"] }), /another type/, 0],
   ["a date as text", NUMBERS, inIndex({ end: ["1970"] }), /another type/, 0],
   ["an end without its prefix", TUPLES, inTable({ prefix: [1], end: [2] }), /does not begin/, 0],
   ["a start without its prefix", ["b1"], inTable({ prefix: "b", start: "2" }), /does not begin/, 0],
@@ -103,6 +103,26 @@ test.each<[string, TableKey[], (rows: Rows) => unknown, number]>([
   const { run } = await start(true, keys);
   expect(await run(handler)).toBe(deleted);
 });
+
+test.each<[range: object, deleted: number, warnings: number]>([
+  [{ end: [1, 2] }, 2, 1],
+  [{ start: [1, 2] }, 3, 1],
+  [{ prefix: [], end: [1, 2] }, 2, 0],
+  [{ prefix: [], start: [1, 2] }, 3, 0],
+  [{ prefix: [1], end: [1, 2] }, 1, 0],
+  [{ start: [1], end: [1, 2] }, 1, 0],
+  [{ end: [1] }, 1, 0],
+])(
+  "deleteBatch(%j) deletes %i rows, with %i warnings of a missing prefix",
+  async (range, deleted, warnings) => {
+    const { run, warn } = await start(true, [[0, 5], ...TUPLES, [2, 0]]);
+    expect(await run(inTable(range))).toBe(deleted);
+    await run(inTable(range));
+    expect(warn.mock.calls).toMatchObject(
+      Array(warnings).fill([{ table: "rows" }, expect.stringContaining("no prefix")]),
+    );
+  },
+);
 
 test("a strict release can correct and delete the rows that it would refuse", async () => {
   const { run, count, deployStrict } = await start(false, []);

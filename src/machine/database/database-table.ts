@@ -12,7 +12,13 @@ import type { DeclaredIndex, DeclaredIndexes } from "../tables/table-definition.
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../tables/table-keys.js";
 import { CatalogReader, findIndex, type IndexSpec, type StoredIndex } from "./catalog.js";
 import { deleteBatch } from "./delete-batch.js";
-import { type BoundEncoding, mistakeInArguments, mistakeInBounds, type Span } from "./deletion-mistakes.js";
+import {
+  type BoundEncoding,
+  missingPrefix,
+  mistakeInArguments,
+  mistakeInBounds,
+  type Span,
+} from "./deletion-mistakes.js";
 import { orderedSpec } from "./indexes/declared-indexes.js";
 import {
   countInIndex,
@@ -188,6 +194,8 @@ class IndexedTable extends RecordTable {
     const mistake = mistakeInArguments(args, range) ?? mistakeInBounds(range, encoding, selected, hasRow);
     if (mistake !== undefined)
       transaction.reportMistake({ table }, `deleteBatch in table ${table} ${mistake}`);
+    const warning = missingPrefix(range);
+    if (warning !== undefined) transaction.warnOnce({ table }, `deleteBatch in table ${table} ${warning}`);
     return deleteBatch(transaction, rowsIn(selected, range.limit), range.limit);
   }
 

@@ -53,6 +53,19 @@ export function mistakeInBounds(
   return undefined;
 }
 
+/** Describes a sole bound such as `end: [tenant, cutoff]`, which also selects all earlier tenants. Its author can have meant that. */
+export function missingPrefix({ prefix, start, end }: CheckedRange): string | undefined {
+  if (prefix !== undefined || (start !== undefined && end !== undefined)) return undefined;
+  const bound = start ?? end;
+  if (!Array.isArray(bound) || bound.length < 2) return undefined;
+  const name = start === undefined ? "end" : "start";
+  const side = start === undefined ? "lower" : "higher";
+  return (
+    `has several values in its ${name} but no prefix, so it also deletes every row with a ${side} first value: ` +
+    `add one, as in { prefix: [tenant], ${name}: [tenant, time] }, or pass prefix: [] if you mean that`
+  );
+}
+
 /**
  * Values sort by type first, so a bound includes whole types: every number is below the string "5". This yields the spans of those
  * types, for the bound itself and for each of its elements.
