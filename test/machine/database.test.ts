@@ -223,6 +223,25 @@ const parseLater = async (text: string): Promise<unknown> => JSON.parse(text);
 test.each<[string, StandardSchema<string, unknown>]>([
   ["a transform", z.string().transform(async (text) => JSON.parse(text))],
   ["a refinement", z.string().refine(async (text) => JSON.parse(text))],
+  [
+    "each of two refinements",
+    z
+      .string()
+      .refine(parseLater)
+      .superRefine(async (text) => JSON.parse(text)),
+  ],
+  [
+    "each of two refinements after a wait",
+    z
+      .string()
+      .transform(async (text) => text)
+      .refine(parseLater)
+      .refine(parseLater),
+  ],
+  [
+    "each of two refinements of zod/mini",
+    mini.string().check(mini.refine(parseLater), mini.refine(parseLater)),
+  ],
   ["a refinement of zod/mini", mini.string().check(mini.refine(async (text) => JSON.parse(text)))],
   ["a transform of zod/mini", miniTransform(parseLater)],
   ["a transform of zod/mini that is not declared async", miniTransform((text) => parseLater(text))],

@@ -24,6 +24,7 @@ interface Part {
   readonly _zod: {
     readonly def: Definition;
     readonly innerType?: unknown;
+    readonly check?: (payload: Payload) => unknown;
     /** The names of its classes. */
     readonly traits?: ReadonlySet<string>;
   };
@@ -37,6 +38,9 @@ interface ZodSchema extends StandardSchema {
 /** A lazy schema or a getter can create new parts without end. zod keeps them, and a long chain of them overflows its stack. */
 const MAX_DEPTH = 24;
 const MAX_PARTS = 10_000;
+
+/** Several schemas may share a check. */
+const guardedChecks = new WeakSet<object>();
 
 export function isZodSchema(schema: StandardSchema): schema is ZodSchema {
   return isPart(schema) && typeof Reflect.get(schema._zod, "run") === "function";
@@ -62,6 +66,7 @@ function singleRunValidator(schema: ZodSchema): Validate | undefined {
   const { parts, isComplete } = partsOf(schema);
   // The standard method is several times faster, because only a synchronous run uses zod's compiled code.
   if (isComplete && !parts.some(mayReturnPromise)) return undefined;
+  for (const part of parts.filter(mayReturnPromise)) guardCheck(part);
   // A wrapper may share its definition with the schema that it wraps.
   const transforms = [...new Set(parts.filter(isMiniTransform).map(({ _zod }) => _zod.def))];
   const report = reporterOf(schema);
@@ -70,6 +75,21 @@ function singleRunValidator(schema: ZodSchema): Validate | undefined {
     const parsed = parse(schema, value, transforms);
     return parsed instanceof Promise ? parsed.then(report) : report(parsed);
   };
+}
+
+/**
+ * zod starts all checks of a value at once, but awaits them one by one, and none after the first has thrown. The guard keeps their
+ * rejections from being unhandled, and the parse still fails. It stays in place, because a check can start at any later time.
+ */
+function guardCheck({ _zod: internals }: Part): void {
+  const { check } = internals;
+  if (typeof check !== "function" || guardedChecks.has(internals)) return;
+  guardedChecks.add(internals);
+  Reflect.set(internals, "check", (...args: unknown[]): unknown => {
+    const result: unknown = Reflect.apply(check, internals, args);
+    if (result instanceof Promise) result.catch(() => {});
+    return result;
+  });
 }
 
 /** Only the public methods give issues their messages. A second parse could have another result, so the reporter parses nothing. */

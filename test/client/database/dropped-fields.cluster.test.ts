@@ -34,6 +34,8 @@ const CASES: Record<
   converted: ["unclear", byName.transform(({ tenant }) => tenant.length), addTenant],
   known: ["kept", byName, addTenant],
   arktype: ["kept", type({ tenant: "string.upper" }), addTenant],
+  unknownToArktype: ["kept", type({ tenantId: "string" }), addTenant],
+  loose: ["kept", byId.loose(), addTenant],
   knownProtobuf: ["kept", UninterpretedOptionSchema, adding({ identifierValue: "", name: [PART] })],
   renamed: ["kept", byName.transform(({ tenant }) => ({ tenantId: tenant })), addTenant],
   cloned: ["kept", byName, (input) => addTenant(structuredClone(input))],
@@ -114,6 +116,19 @@ test("without strict, a schema may accept each value only once", async () => {
   const calls = await echoes(
     false,
     byName.extend({ code: z.number().refine((code) => unused.delete(code)) }),
+  );
+  for (const [code, echo] of calls.entries()) expect(await echo({ code })).toMatchObject({ code });
+});
+
+// Vitest fails the run at an unhandled rejection, which would end a real process.
+test("without strict, two asynchronous checks may throw when they see a value again", async () => {
+  const onlyOnce = () => {
+    const unused = new Set([0, 1]);
+    return async (code: number) => unused.delete(code) || Promise.reject(new Error("the code is used up"));
+  };
+  const calls = await echoes(
+    false,
+    byName.extend({ code: z.number().refine(onlyOnce()).refine(onlyOnce()) }),
   );
   for (const [code, echo] of calls.entries()) expect(await echo({ code })).toMatchObject({ code });
 });
