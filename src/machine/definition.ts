@@ -1,6 +1,7 @@
 // The types with which users describe a state machine, and the types that are inferred from that description.
 
 import type { Atom } from "../protocol/typed/machine-types.js";
+import type { Mistake } from "../protocol/typed/mistake.js";
 import type { LogIndex } from "../raft/core/types.js";
 import type { Rejection } from "./errors.js";
 import type { InputOf, InputSchema, ParsedInputOf } from "./input/input.js";
@@ -73,11 +74,16 @@ export type QueryDefinitions<State, Result = unknown> = Readonly<
   Record<string, (state: State, input: never) => Result>
 >;
 
+/** A bare function would pass for a command, because it inherits a method `apply`. */
+interface NoFunction {
+  readonly [Symbol.hasInstance]?: Mistake<"a command must be an object, as in { input, apply }">;
+}
+
 /** The options that machines in memory and on disk have in common. */
 export interface MachineOptions<Writable, Readable, Schemas, Commands, Queries> {
   /** The commands by name. Names are stored in the log: do not rename or remove a command that has been used. */
   readonly commands: {
-    readonly [Name in keyof Schemas]: CommandDefinition<Writable, Schemas[Name]>;
+    readonly [Name in keyof Schemas]: CommandDefinition<Writable, Schemas[Name]> & NoFunction;
   } & Commands;
   /** The queries by name, as in `{ topic: (state, name: string) => state.topics.get(name) }`. */
   readonly queries?: Queries & QueryDefinitions<Readable>;

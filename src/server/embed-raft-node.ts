@@ -50,6 +50,15 @@ export function embedRaftNode<M extends Machine>(
 export function embedRaftNode<M extends StateMachine>(
   options: EmbedOptions<M> | WithAddresses<EmbedOptions<M>>,
 ): Promise<EmbeddedNode<M>>;
+/**
+ * Combines the other two signatures. TypeScript 7 explains a wrong call only by the last one, which must therefore fit both kinds of
+ * machine. For `Parameters` and `ReturnType`, it is that of a state machine that works on bytes.
+ */
+export function embedRaftNode<M extends StateMachine, Typed = unknown>(
+  options: [Typed] extends [Machine]
+    ? { readonly machine: Typed } & (EmbedMachineOptions<Typed> | WithAddresses<EmbedMachineOptions<Typed>>)
+    : EmbedOptions<M> | WithAddresses<EmbedOptions<M>>,
+): Promise<[Typed] extends [Machine] ? EmbeddedReplica<Typed> : EmbeddedNode<M>>;
 export async function embedRaftNode<M extends StateMachine>(
   given:
     | EmbedOptions<M>

@@ -6,7 +6,20 @@ import { join } from "node:path";
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import type { RemoteChange, RemoteDatabase } from "../../src/client.js";
-import type { EmbeddedReplica, ExposeConfig, ExposeOptions, RemoteCall, View } from "../../src/index.js";
+import type {
+  EmbeddedNode,
+  EmbeddedReplica,
+  EmbedOptions,
+  ExposeConfig,
+  ExposeOptions,
+  embedRaftNode,
+  RaftHost,
+  RaftHostOptions,
+  RemoteCall,
+  StateMachine,
+  startRaftHost,
+  View,
+} from "../../src/index.js";
 import {
   type Backfill,
   type DatabaseReadTransaction,
@@ -20,6 +33,7 @@ import {
   type WritableTables,
 } from "../../src/machine/index.js";
 import type { Mistake } from "../../src/protocol/typed/mistake.js";
+import type { WithAddresses } from "../../src/server/process/address-list.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
@@ -29,7 +43,10 @@ const tables = { rows: table<string, { readonly zone: string; readonly tags: str
 function compilerErrors(program: string): string[] {
   const file = join(temporaryFolder(), "program.mts");
   const library = JSON.stringify(join(PROJECT_ROOT, "dist/index.js"));
-  writeFileSync(file, `import { defineDatabase, table } from ${library};\n${program}`);
+  writeFileSync(
+    file,
+    `import { defineDatabase, defineMachine, embedRaftNode, startRaftHost, table } from ${library};\n${program}`,
+  );
   const compiler = join(PROJECT_ROOT, "node_modules/typescript/bin/tsc");
   const flags =
     "--ignoreConfig --noEmit --strict --skipLibCheck --module nodenext --types node --pretty false";
@@ -48,6 +65,7 @@ test("the compiler says what is wrong with a definition", () => {
     defineDatabase({ tables, commands: {}, backfills: { fill: { table: "rows", async apply() {} } } });
     defineDatabase({ tables, commands: { put: { apply() {}, handler() {} } } });
     defineDatabase({ tables, commands: { put() {} } });
+    defineMachine({ initial: {}, commands: { put() {} } });
     tables.rows.index("byTag", ["tags"]);
     defineDatabase({ tables, commands: {}, views: { all: async () => ({ rows: {} }) } });
     defineDatabase({ tables, commands: {}, views: { all: () => ({ rows: {}, others: {} }) } });
@@ -60,12 +78,43 @@ test("the compiler says what is wrong with a definition", () => {
     expect.stringContaining("a backfill must not be async"),
     expect.stringContaining("a command has only the options input and apply"),
     expect.stringContaining("a command must be an object"),
+    expect.stringContaining("a command must be an object"),
     expect.stringContaining("an index needs a top-level field that holds a string"),
     expect.stringContaining("a view must not be async"),
     expect.stringContaining("a view can select only declared tables"),
     expect.stringContaining("a selection has only the options"),
     expect.stringContaining("'number' is not assignable to type 'string'"),
   ]);
+});
+
+test("the compiler names the wrong option of a node, for either kind of machine", () => {
+  const errors = compilerErrors(`
+    const machine = defineDatabase({ tables: {}, commands: { register: { apply() {} } } });
+    declare const stateMachine: () => never;
+    const node = { id: 1, clusterId: "a" };
+    embedRaftNode({ machine, clusterId: "a", advertise: "a:1", addresses: ["a:1"] });
+    embedRaftNode({ ...node, machine, dataDir: "d", expose: { commands: ["regster"] } });
+    embedRaftNode({ ...node, machine, dataDir: 1, routes: (replica) => () => {} });
+    embedRaftNode({ ...node, stateMachine, dataDir: "d", membrs: [] });
+    startRaftHost({ ...node, machine, dataDir: "d", advertise: "a:1", loger: undefined });
+  `);
+  expect(errors).toEqual([
+    expect.stringMatching(/missing.*dataDir|'dataDir' is missing/),
+    expect.stringContaining("regster"),
+    expect.stringContaining("'number' is not assignable to type 'string'"),
+    expect.stringContaining("'membrs' does not exist"),
+    expect.stringContaining("'loger' does not exist"),
+  ]);
+});
+
+test("Parameters and ReturnType give the types of a node whose state machine works on bytes", () => {
+  type Options = EmbedOptions<StateMachine>;
+  expectTypeOf<Parameters<typeof embedRaftNode>>().toEqualTypeOf<[Options | WithAddresses<Options>]>();
+  expectTypeOf<ReturnType<typeof embedRaftNode>>().toEqualTypeOf<Promise<EmbeddedNode<StateMachine>>>();
+  expectTypeOf<Parameters<typeof startRaftHost>>().toEqualTypeOf<
+    [RaftHostOptions<StateMachine> & { readonly machine?: undefined }]
+  >();
+  expectTypeOf<ReturnType<typeof startRaftHost>>().toEqualTypeOf<Promise<RaftHost<StateMachine>>>();
 });
 
 test("a generic function can define queries and backfills that return its type parameter", () => {

@@ -69,6 +69,12 @@ export function startRaftHost<M extends Machine>(options: MachineHostOptions<M>)
 export function startRaftHost<M extends StateMachine>(
   options: RaftHostOptions<M> & { readonly machine?: undefined },
 ): Promise<RaftHost<M>>;
+/** Combines the other two signatures, so that TypeScript 7 names the wrong option of a call, as for `embedRaftNode`. */
+export function startRaftHost<M extends StateMachine, Typed = unknown>(
+  options: [Typed] extends [Machine]
+    ? { readonly machine: Typed } & MachineHostOptions<Typed>
+    : RaftHostOptions<M> & { readonly machine?: undefined },
+): Promise<[Typed] extends [Machine] ? MachineHost<Typed> : RaftHost<M>>;
 export async function startRaftHost<M extends StateMachine>(
   given: RaftHostOptions<M> | MachineHostOptions<Machine>,
 ): Promise<RaftHost<M>> {
