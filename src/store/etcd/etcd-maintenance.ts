@@ -1,7 +1,7 @@
 // The parts of etcd's Maintenance service that apply here, such as node status and leader transfer.
 
 import { create } from "@bufbuild/protobuf";
-import { Code, type ServiceImpl } from "@connectrpc/connect";
+import { Code, ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import {
   AlarmType,
   Maintenance,
@@ -12,6 +12,7 @@ import { encodeBackupTrailerForEtcd } from "../../protocol/backup-format.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { isMember, isVoter } from "../../raft/runtime/membership/membership.js";
+import { isDamage } from "../../raft/storage/storage-fault.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import {
   LONG_WORK_BUDGET,
@@ -51,6 +52,19 @@ export function etcdMaintenance(
       remaining = part.value.sizeBytes + BigInt(trailer.length);
     }
     if (!signal.aborted) yield next(trailer);
+  }
+
+  async function* serveBackup(context: HandlerContext) {
+    try {
+      yield* streamWithEtcdErrors(calls.stream(context, backup));
+    } catch (error) {
+      if (node.status().state !== "failed" || !isDamage(await node.fatal)) throw error;
+      // After `Unavailable`, `etcdctl snapshot save` would wait forever for this node to return.
+      throw new ConnectError(
+        `node ${node.id} has stopped because its data is damaged: save the snapshot from another node`,
+        Code.DataLoss,
+      );
+    }
   }
 
   return {
@@ -119,7 +133,7 @@ export function etcdMaintenance(
           };
         }),
       ),
-    snapshot: (_, context) => streamWithEtcdErrors(calls.stream(context, backup)),
+    snapshot: (_, context) => serveBackup(context),
     moveLeader: (request, context) =>
       withEtcdErrors(() =>
         calls.write(context, {

@@ -2,8 +2,10 @@
 
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { afterEach, describe, expect, test, vi } from "vitest";
+import { Code, createClient } from "@connectrpc/connect";
+import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
+import { Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import {
   defineDatabase,
   defineDurableMachine,
@@ -15,6 +17,7 @@ import {
   table,
 } from "../../../src/index.js";
 import { LmdbRecordStore } from "../../../src/machine/state/lmdb-record-store.js";
+import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports.js";
 import { WrittenFile } from "../../../src/raft/storage/lmdb/written-file.js";
 import { damagedRecord } from "../../../src/raft/storage/storage-fault.js";
@@ -155,6 +158,7 @@ async function startCenter() {
   await expect.poll(() => node.isLeader).toBe(true);
   return {
     ...options,
+    address: `127.0.0.1:${center.address.port}`,
     group: { node, stateMachine: store },
     file: join(options.dataDir, "kv", "state.mdb"),
     put: (key: string) => node.propose(encodeSet(key, Buffer.from(valueFor(key))), { deadlineMs: 60_000 }),
@@ -281,6 +285,16 @@ test.each([
   const subject = await start();
   await damageRow(subject);
   expect(await subject.getRemotely("a")).toBe(503);
+  await expectStopped(subject, "checksum");
+});
+
+test("a backup through etcd's API that meets a damaged row fails with a code that clients do not retry", async () => {
+  const subject = await startCenter();
+  await damageRow(subject);
+  const dialer = new ConnectDialer({});
+  onTestFinished(() => dialer.close());
+  const parts = createClient(Maintenance, dialer.dial(subject.address)).snapshot({});
+  await expect(parts[Symbol.asyncIterator]().next()).rejects.toMatchObject({ code: Code.DataLoss });
   await expectStopped(subject, "checksum");
 });
 
