@@ -33,6 +33,14 @@ export class IntervalTree<T> {
     };
   }
 
+  /** Returns whether any interval contains the key. */
+  contains(key: string): boolean {
+    let node = this.#root;
+    while (node !== undefined && (key < node.start || key >= node.end))
+      node = node.left !== undefined && key < node.left.maxEnd ? node.left : node.right;
+    return node !== undefined;
+  }
+
   /** Calls `visit` with the items of each interval that contains the key. */
   visit(key: string, visit: (items: ReadonlySet<T>) => void): void {
     visitContaining(this.#root, key, visit);

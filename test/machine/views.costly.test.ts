@@ -300,6 +300,18 @@ test("a stalled reader loads again beyond its limit, while another one keeps fol
   expect([reset, rows.map(({ value }) => Number(value?.extra))]).toEqual([true, [69]]);
 });
 
+test("a thousand overlapping selections share the changes of a batch, and none loads again", async () => {
+  const { cluster, leader, write } = await start();
+  const streams = Array.from({ length: 1_000 }, (_, n) =>
+    leader.views.any.updates({ items: { prefix: [keyOf(n)[0]], start: keyOf(n) } }),
+  );
+  await cluster.run(Promise.all(streams.map(nextOf)));
+  await write(...Array.from({ length: 2_000 }, (_, n): Write => [1_000 + n, {}]));
+  expect(leader.machine.views?.backlogBytes).toBeLessThan(2 ** 20);
+  const updates = await cluster.run(Promise.all(streams.map(nextOf)));
+  expect(updates.filter(({ reset, rows }) => reset || rows.length === 0)).toEqual([]);
+});
+
 test("a replica refuses further views until one is closed", async () => {
   const { cluster, leader } = await start();
   const streams = Array.from({ length: 10_000 }, (_, id) => leader.views.ofOwner.updates(id));

@@ -87,6 +87,7 @@ export class ViewStreams {
 
   /** A known leader would prove too little, because a learner never forgets its own, and a node may have stopped applying entries. */
   #tick(): void {
+    this.views.trimBacklog();
     const readers = [...this.views.readers];
     for (const reader of readers) reader.requestProgress();
     this.port

@@ -67,25 +67,35 @@ export class OpenViews implements StateObserver {
 
   willWrite(key: string, value: string | undefined, records: RecordSource): void {
     this.#router.route(key, value, records);
+    if (this.#router.routedBytes - this.#checkedBytes >= BACKLOG_CHECK_BYTES) this.trimBacklog();
   }
 
   advanced(): void {
-    const router = this.#router;
-    router.notify();
-    if (router.routedBytes - this.#checkedBytes < BACKLOG_CHECK_BYTES) return;
-    this.#checkedBytes = router.routedBytes;
-    const slow = [...this.#readers].filter((reader) => this.#backlogOf(reader) > MAX_BACKLOG_BYTES);
+    this.#router.notify();
+  }
+
+  /** Frees the changes that all readers have passed. */
+  trimBacklog(): void {
+    this.#checkedBytes = this.#router.routedBytes;
+    this.#reloadSlowReaders();
+    this.#router.dropBefore(this.#router.routedBytes - this.backlogBytes);
+  }
+
+  /** A snapshot is newer than the state that it replaces, so these loads need no confirmation from the leader. */
+  replaced(): void {
+    this.#loadAgain(this.#readers, "snapshot");
+  }
+
+  #reloadSlowReaders(): void {
+    // The backlog must also fit the writes until the next check.
+    const allowedBytes = MAX_BACKLOG_BYTES - BACKLOG_CHECK_BYTES;
+    const slow = [...this.#readers].filter((reader) => this.#backlogOf(reader) > allowedBytes);
     if (slow.length === 0) return;
     this.logger.warn(
       { views: slow.length, maxBytes: MAX_BACKLOG_BYTES },
       "readers of views have fallen too far behind, and will load again: check their links and their event loops",
     );
     this.#loadAgain(slow, "backlog");
-  }
-
-  /** A snapshot is newer than the state that it replaces, so these loads need no confirmation from the leader. */
-  replaced(): void {
-    this.#loadAgain(this.#readers, "snapshot");
   }
 
   #loadAgain(readers: Iterable<ViewReader>, cause: LoadCause): void {

@@ -1,6 +1,6 @@
-// Produces the updates of one load, and those that follow it. It works in rounds: a round notes the applied index, reads the next
-// slice of the live rows, and sends that slice behind the changes up to the index. A load therefore needs no snapshot and no history,
-// and never has an older value of a row after a newer one.
+// Produces the updates of one load, and those that follow it. Changes are sent in rounds, each of which leads to the index that was
+// applied when it began. Between rounds, a load reads slices of the live rows, and leaves out those that the next round will bring.
+// It therefore needs no snapshot and no history, and does not chase rows that keep moving ahead of it.
 
 import type { StreamUpdate } from "../../protocol/views/view-stream.js";
 import type { LogIndex } from "../../raft/core/types.js";
@@ -8,33 +8,36 @@ import { type CatalogReader, findIndex, type StoredIndex } from "../database/cat
 import { positionOfRecord, rowsInIndex } from "../database/indexes/index-records.js";
 import { unfinishedIndex } from "../database/indexes/unfinished-index.js";
 import type { DurableBackend } from "../state/durable-backend.js";
+import { type Batch, RangeCursor } from "./range-cursor.js";
 import type { SelectedRange, Selection } from "./selection.js";
 import { StoredRow } from "./stored-row.js";
-import { READ_AHEAD_RECORDS, UPDATE_BYTES, UPDATE_CHANGES } from "./view-limits.js";
-import type { Place, WatchedRange } from "./write-router.js";
+import { MAX_BACKLOG_BYTES, READ_AHEAD_RECORDS, UPDATE_BYTES } from "./view-limits.js";
+import type { WatchedRange, WriteRouter } from "./write-router.js";
 
 export interface ViewedState {
   readonly catalog: CatalogReader;
   readonly backend: Pick<DurableBackend, "access" | "appliedIndex" | "requireIntact">;
 }
 
-/** The changes of a range from `unread` to `roundEnd` belong to the current round. */
-interface Progress {
-  unread: Place;
-  readonly roundEnd: Place;
-}
+/** Each row of a round may have moved into the unread part of a load, so the load must send more than the round to gain on it. */
+const LOAD_BYTES_PER_CHANGED_BYTE = 2;
+/** It bounds the work of a slice that leaves out most of its rows. */
+const MAX_SLICE_READ_BYTES = 4 * UPDATE_BYTES;
 
 export class SelectionCursor {
-  /** It is empty before the first round, because a load that has read nothing needs no changes. */
-  #progress: readonly Progress[] = [];
+  /** The cursor of each table. They begin with the first slice, because a load that has read nothing needs no changes. */
+  #cursors: readonly RangeCursor[] | undefined;
   /** The parts of the selection that the load has yet to read. */
   readonly #unloaded: SelectedRange[];
+  /** How much the load may send before the next round. */
+  #loadCredit = 0;
+  #isSliceDue = true;
   /** Undefined between rounds. */
-  #round: { readonly index: LogIndex; readonly slice: readonly StoredRow[] } | undefined;
+  #roundIndex: LogIndex | undefined;
   #isFirst = true;
 
   constructor(
-    private readonly state: ViewedState,
+    private readonly state: ViewedState & { readonly router: Pick<WriteRouter, "routedBytes"> },
     private readonly selection: Selection,
     private readonly ranges: readonly WatchedRange[],
   ) {
@@ -42,54 +45,46 @@ export class SelectionCursor {
   }
 
   get isLoading(): boolean {
-    return this.#isFirst || this.#unloaded.length > 0;
+    return this.#cursors === undefined || this.#unloaded.length > 0;
   }
 
   get isInRound(): boolean {
-    return this.#round !== undefined;
+    return this.#roundIndex !== undefined;
   }
 
   get hasUpdate(): boolean {
-    return (
-      this.isLoading || this.isInRound || this.#progress.some(({ unread }) => unread.change !== undefined)
-    );
+    return this.isLoading || this.isInRound || this.#hasChanges;
   }
 
-  /** The offset of the oldest change that the cursor keeps in memory, or infinity. */
+  /** The offset of the oldest change that the cursor still needs, or infinity. */
   get oldestOffset(): number {
-    return Math.min(...this.#progress.map(({ unread }) => unread.change?.offset ?? Number.POSITIVE_INFINITY));
+    let offset = Number.POSITIVE_INFINITY;
+    for (const cursor of this.#cursors ?? []) offset = Math.min(offset, cursor.peek()?.offset ?? offset);
+    return offset;
   }
 
   /** @throws NotYetReadable if an index is no longer complete, or the error of the storage */
   next(): StreamUpdate<StoredRow> {
-    const { backend } = this.state;
     // A failure may have interrupted a command, of which the ranges then have only some rows.
-    backend.requireIntact();
-    if (this.#round === undefined) {
-      this.#progress = this.ranges.map(({ end }, at) => ({
-        unread: this.#progress[at]?.unread ?? end,
-        roundEnd: end,
-      }));
-      this.#round = { index: backend.appliedIndex, slice: this.#nextSlice() };
-    }
-    const { index, slice } = this.#round;
-    const changes = this.#nextChanges();
-    // The slice gets an update of its own, which keeps updates small and their keys distinct.
-    const isRoundOver =
-      slice.length > 0
-        ? changes.length === 0
-        : this.#progress.every(({ unread, roundEnd }) => unread === roundEnd);
-    if (isRoundOver) this.#round = undefined;
-    return this.#update(
-      changes.length > 0 ? changes : slice,
-      index,
-      isRoundOver && this.#unloaded.length === 0,
-    );
+    this.state.backend.requireIntact();
+    this.#cursors ??= this.ranges.map((range) => new RangeCursor(range));
+    return this.#isTurnOfLoad ? this.#nextSlice(this.#cursors) : this.#nextChanges(this.#cursors);
   }
 
   /** Returns an update that costs nothing, and only shows that the stream is alive. */
   empty(): StreamUpdate<StoredRow> {
-    return this.#update([], this.#round?.index ?? this.state.backend.appliedIndex, false);
+    return this.#update([], this.#roundIndex ?? this.state.backend.appliedIndex, false);
+  }
+
+  get #hasChanges(): boolean {
+    return Number.isFinite(this.oldestOffset);
+  }
+
+  get #isTurnOfLoad(): boolean {
+    if (!this.isLoading || this.isInRound) return false;
+    if (this.#isSliceDue || !this.#hasChanges) return true;
+    // A load that let its changes reach the limit would have to begin again.
+    return this.#loadCredit > 0 && this.state.router.routedBytes - this.oldestOffset < MAX_BACKLOG_BYTES / 2;
   }
 
   #update(rows: readonly StoredRow[], index: LogIndex, isComplete: boolean): StreamUpdate<StoredRow> {
@@ -98,32 +93,34 @@ export class SelectionCursor {
     return { reset, tables: reset ? this.selection.map(({ table }) => table) : [], rows, index, isComplete };
   }
 
-  #nextChanges(): StoredRow[] {
-    const rows = new Map<string, StoredRow>();
-    let bytes = 0;
-    let count = 0;
-    for (const progress of this.#progress) {
-      for (
-        ;
-        progress.unread !== progress.roundEnd && bytes < UPDATE_BYTES && count < UPDATE_CHANGES;
-        count += 1
-      ) {
-        const { change } = progress.unread;
-        if (change === undefined) throw new Error("a reader of a view has passed the end of its round");
-        const { row, next } = change;
-        bytes += row.bytes - (rows.get(row.recordKey)?.bytes ?? 0);
-        rows.set(row.recordKey, row);
-        progress.unread = next;
-      }
+  #nextChanges(cursors: readonly RangeCursor[]): StreamUpdate<StoredRow> {
+    if (this.#roundIndex === undefined) {
+      for (const cursor of cursors) cursor.beginRound();
+      this.#roundIndex = this.state.backend.appliedIndex;
+      this.#loadCredit = 0;
+      this.#isSliceDue = true;
     }
-    return [...rows.values()];
+    const index = this.#roundIndex;
+    const batch: Batch = { rows: [], bytes: 0 };
+    const isRoundOver = cursors.every((cursor) => cursor.read(batch));
+    if (isRoundOver) this.#roundIndex = undefined;
+    this.#loadCredit += LOAD_BYTES_PER_CHANGED_BYTE * batch.bytes;
+    return this.#update(batch.rows, index, isRoundOver && !this.isLoading);
   }
 
-  #nextSlice(): StoredRow[] {
+  #nextSlice(cursors: readonly RangeCursor[]): StreamUpdate<StoredRow> {
+    const { rows, bytes } = this.#readSlice(cursors);
+    this.#loadCredit -= bytes;
+    this.#isSliceDue = false;
+    return this.#update(rows, this.state.backend.appliedIndex, !this.hasUpdate);
+  }
+
+  #readSlice(cursors: readonly RangeCursor[]): Batch {
     const { access } = this.state.backend;
-    const rows: StoredRow[] = [];
-    let bytes = 0;
+    const batch: Batch = { rows: [], bytes: 0 };
+    let readBytes = 0;
     for (let range = this.#unloaded.shift(); range !== undefined; range = this.#unloaded.shift()) {
+      const cursor = cursors.at(-1 - this.#unloaded.length);
       const index = readyIndex(this.state, range);
       const records =
         index === undefined
@@ -131,17 +128,20 @@ export class SelectionCursor {
           : rowsInIndex(access, index, range, undefined, READ_AHEAD_RECORDS);
       for (const record of records) {
         const row = new StoredRow(range.table, ...record);
-        rows.push(row);
-        bytes += row.bytes;
-        if (bytes < UPDATE_BYTES) continue;
+        readBytes += row.bytes;
+        if (!cursor?.isInNextRound(row.recordKey)) {
+          batch.rows.push(row);
+          batch.bytes += row.bytes;
+        }
+        if (batch.bytes < UPDATE_BYTES && readBytes < MAX_SLICE_READ_BYTES) continue;
         const position = index === undefined ? row.recordKey : positionOfRecord(index, record);
         if (position === undefined)
           throw new Error(`an index of table ${range.table} has a row without its fields`);
         this.#unloaded.unshift({ ...range, start: `${position}\0` });
-        return rows;
+        return batch;
       }
     }
-    return rows;
+    return batch;
   }
 }
 

@@ -10,6 +10,7 @@ export class StoredRow implements TextRow {
   readonly bytes: number;
   #keyText: string | undefined;
   #decoded: CopiedRow | undefined;
+  #deletion: StoredRow | undefined;
 
   constructor(
     readonly table: string,
@@ -22,6 +23,13 @@ export class StoredRow implements TextRow {
   get keyText(): string {
     this.#keyText ??= encodeResult(decodeKey(this.recordKey, tablePrefix(this.table).length));
     return this.#keyText;
+  }
+
+  /** What the readers get whose selection the row has left. */
+  get deletion(): StoredRow {
+    if (this.valueText === undefined) return this;
+    this.#deletion ??= new StoredRow(this.table, this.recordKey, undefined);
+    return this.#deletion;
   }
 
   get decoded(): CopiedRow {

@@ -62,13 +62,11 @@ export class ViewReader {
   async next(): Promise<StreamUpdate<StoredRow> | undefined> {
     for (let cursor = this.#cursor; cursor !== undefined; cursor = this.#cursor) {
       if (this.#turn === "granted") {
-        this.#turn = "none";
-        this.#isSilent = false;
-        this.#owesProgress &&= cursor.isInRound;
-        try {
-          return cursor.next();
-        } catch (error) {
-          throw explainStateFailure(error, "read");
+        const update = this.#takeTurn(cursor);
+        // A turn may have found only values that later ones replace.
+        if (update.rows.length > 0 || update.reset || update.isComplete || this.#isSilent) {
+          this.#isSilent = false;
+          return update;
         }
       }
       if (this.#turn === "none" && (this.#owesProgress || cursor.hasUpdate)) this.#requestTurn(cursor);
@@ -90,6 +88,16 @@ export class ViewReader {
     for (const { cancel } of this.#watches) cancel();
     this.context.onEnd();
     this.#wakeup.wake();
+  }
+
+  #takeTurn(cursor: SelectionCursor): StreamUpdate<StoredRow> {
+    this.#turn = "none";
+    this.#owesProgress &&= cursor.isInRound;
+    try {
+      return cursor.next();
+    } catch (error) {
+      throw explainStateFailure(error, "read");
+    }
   }
 
   /** Changes have another lane than loads, so that they do not wait behind them. */

@@ -1,23 +1,27 @@
-// Passes each written row to the ranges that contain its old or its new value. The readers of a range share one list of changes, so
-// applying a write costs the same for one reader as for a thousand, and nothing for the readers of other ranges.
+// Logs each written row whose old or new value is in a watched range, and notes in those ranges where their changes are. Applying a
+// write costs the same for one reader of a range as for a thousand, and nothing for the readers of other ranges.
 
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Cancel } from "../../util/clock.js";
 import { IntervalTree } from "../../util/interval-tree.js";
 import { positionOf } from "../database/indexes/index-records.js";
-import { RecordKind } from "../records.js";
+import { RecordKind, weightOf } from "../records.js";
 import type { RecordSource } from "../state/buffered-records.js";
+import { ChangeLog, type RoutedWrite } from "./change-log.js";
 import type { SelectedRange } from "./selection.js";
 import { StoredRow } from "./stored-row.js";
 
-/** A place in the changes of a range. Only readers refer to earlier places, so a change is freed once all have passed it. */
-export interface Place {
-  /** Undefined at the end of the list. `offset` is `WriteRouter.routedBytes` before the change. */
-  change: { readonly row: StoredRow; readonly offset: number; readonly next: Place } | undefined;
+/** A part of a log that has changes of a range. Only readers refer to earlier spans, so a span is freed once all have passed it. */
+export interface Span {
+  readonly start: number;
+  end: number;
+  next: Span | undefined;
 }
 
 export interface WatchedRange {
-  end: Place;
+  readonly selected: SelectedRange;
+  readonly log: ChangeLog;
+  lastSpan: Span;
   readonly listeners: Set<() => void>;
   readonly remove: Cancel;
 }
@@ -26,12 +30,17 @@ export interface WatchedRange {
 interface Order {
   readonly index: SelectedRange["index"];
   readonly ranges: IntervalTree<WatchedRange>;
+  readonly log: ChangeLog;
 }
 
-const PLACE_BYTES = 96;
+/** The memory of a change, apart from its row and its positions. */
+const CHANGE_BYTES = 192;
+const SPAN_BYTES = 48;
+/** A span continues past this many changes of other ranges. Without that, interleaved writes would cost a span for each range. */
+const MAX_GAP = 16;
 
 export class WriteRouter {
-  /** The memory of all changes that were ever added to a range. */
+  /** The memory of all changes that were ever logged. */
   routedBytes = 0;
   readonly #ordersOfTables = new Map<string, readonly Order[]>();
   readonly #ranges = new Map<string, WatchedRange>();
@@ -60,14 +69,21 @@ export class WriteRouter {
     if (orders === undefined) return;
     const encodedKey = key.slice(nameEnd + 1);
     const isIndexed = orders.some(({ index }) => index !== undefined);
-    if (!isIndexed && rangesWith(orders, key, encodedKey, "").size === 0) return;
+    if (!isIndexed && !orders.some(({ ranges }) => ranges.contains(key))) return;
     const oldText = records.get(key);
     if (oldText === text) return;
-    const containing = rangesWith(orders, key, encodedKey, text);
-    const left = rangesWith(orders, key, encodedKey, oldText);
-    for (const range of containing) left.delete(range);
-    if (containing.size > 0) this.#append(containing, new StoredRow(table, key, text));
-    if (left.size > 0) this.#append(left, new StoredRow(table, key, undefined));
+    const oldPositions = positionsIn(orders, key, encodedKey, oldText);
+    const positions = positionsIn(orders, key, encodedKey, text);
+    const row = new StoredRow(table, key, text);
+    const offset = this.routedBytes;
+    for (const [at, order] of orders.entries())
+      this.#append(order, { row, from: oldPositions[at], to: positions[at], offset });
+    if (this.routedBytes > offset) this.routedBytes += row.bytes;
+  }
+
+  /** Frees the changes that precede an offset. */
+  dropBefore(offset: number): void {
+    for (const orders of this.#ordersOfTables.values()) for (const { log } of orders) log.dropBefore(offset);
   }
 
   /** Tells the readers of the ranges that have changed since the last call. */
@@ -76,14 +92,30 @@ export class WriteRouter {
     this.#changed.clear();
   }
 
-  #append(ranges: ReadonlySet<WatchedRange>, row: StoredRow): void {
-    for (const range of ranges) {
-      const next: Place = { change: undefined };
-      range.end.change = { row, offset: this.routedBytes, next };
-      range.end = next;
-      this.#changed.add(range);
+  #append({ index, ranges, log }: Order, write: RoutedWrite): void {
+    const { from, to } = write;
+    const sequence = log.end;
+    let isWatched = false;
+    const note = (containing: ReadonlySet<WatchedRange>): void => {
+      isWatched = true;
+      for (const range of containing) this.#extend(range, sequence);
+    };
+    if (to !== undefined) ranges.visit(to, note);
+    if (from !== undefined && from !== to) ranges.visit(from, note);
+    if (!isWatched) return;
+    log.append(write);
+    this.routedBytes += CHANGE_BYTES;
+    if (index !== undefined) this.routedBytes += weightOf([from ?? "", to ?? ""]);
+  }
+
+  #extend(range: WatchedRange, sequence: number): void {
+    if (sequence - range.lastSpan.end > MAX_GAP) {
+      range.lastSpan.next = emptySpan(sequence);
+      range.lastSpan = range.lastSpan.next;
+      this.routedBytes += SPAN_BYTES;
     }
-    this.routedBytes += row.bytes + PLACE_BYTES * ranges.size;
+    range.lastSpan.end = sequence + 1;
+    this.#changed.add(range);
   }
 
   #add(id: string, selected: SelectedRange): WatchedRange {
@@ -92,6 +124,7 @@ export class WriteRouter {
     const order = orders.find((known) => known.index?.name === index?.name) ?? {
       index,
       ranges: new IntervalTree(),
+      log: new ChangeLog(),
     };
     if (order.ranges.isEmpty) this.#ordersOfTables.set(table, [...orders, order]);
     const remove = (): void => {
@@ -101,30 +134,30 @@ export class WriteRouter {
       if (remaining?.length) this.#ordersOfTables.set(table, remaining);
       else this.#ordersOfTables.delete(table);
     };
-    const range: WatchedRange = { end: { change: undefined }, listeners: new Set(), remove };
+    const { log } = order;
+    const range: WatchedRange = { selected, log, lastSpan: emptySpan(log.end), listeners: new Set(), remove };
     const removeInterval = order.ranges.add(selected, range);
     this.#ranges.set(id, range);
     return range;
   }
 }
 
-/** Returns the ranges that contain a row while it has this value. */
-function rangesWith(
+function emptySpan(start: number): Span {
+  return { start, end: start, next: undefined };
+}
+
+/** Returns the position that a row has in each order while it has this value. */
+function positionsIn(
   orders: readonly Order[],
   key: string,
   encodedKey: string,
   text: string | undefined,
-): Set<WatchedRange> {
-  const found = new Set<WatchedRange>();
-  if (text === undefined) return found;
+): (string | undefined)[] {
+  if (text === undefined) return [];
   let value: unknown;
-  for (const { index, ranges } of orders) {
-    if (index !== undefined) value ??= decodeValue(text);
-    const position = index === undefined ? key : positionOf(index, encodedKey, value);
-    if (position === undefined) continue;
-    ranges.visit(position, (containing) => {
-      for (const range of containing) found.add(range);
-    });
-  }
-  return found;
+  return orders.map(({ index }) => {
+    if (index === undefined) return key;
+    value ??= decodeValue(text);
+    return positionOf(index, encodedKey, value);
+  });
 }
