@@ -56,11 +56,14 @@ export { errorDetail } from "./protocol/connect-errors.js";
 export type { HeldLease, LeaseTable, LeaseTables } from "./protocol/leases/lease-types.js";
 export { rejectionOf } from "./protocol/rejections.js";
 export { ChangesCompacted, CommandFailed } from "./protocol/typed/errors.js";
+export { viewStore } from "./protocol/views/live-view.js";
 export type {
   View,
   ViewDifference,
   ViewFunction,
   ViewOptions,
+  ViewSnapshot,
+  ViewStore,
   ViewTable,
 } from "./protocol/views/view-types.js";
 export type { NodeId } from "./raft/core/types.js";

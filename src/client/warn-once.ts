@@ -10,7 +10,7 @@ export function warnOnce(message: string, warn: (message: string) => void = emit
   warn(message);
 }
 
-function emitWarning(message: string): void {
+export function emitWarning(message: string): void {
   const { process, console } = globalThis;
   if (typeof process?.emitWarning === "function") process.emitWarning(message, "RaftNodeWarning");
   else console.warn(message);

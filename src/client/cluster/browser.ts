@@ -8,6 +8,7 @@ import { type RemoteDatabase, remoteDatabase } from "../database/remote-database
 import { TRANSPORT_OPTIONS, warnOfMisspeltOptions } from "../misspelt-options.js";
 import type { ClientDialer } from "../options.js";
 import { explainingFetch } from "./browser-fetch.js";
+import { endStreamsOfCachedPage } from "./browser-page-cache.js";
 import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 
@@ -17,11 +18,14 @@ export { errorDetail } from "../../protocol/connect-errors.js";
 export type { HeldLease, LeaseTable, LeaseTables } from "../../protocol/leases/lease-types.js";
 export { rejectionOf } from "../../protocol/rejections.js";
 export { ChangesCompacted, CommandFailed } from "../../protocol/typed/errors.js";
+export { viewStore } from "../../protocol/views/live-view.js";
 export type {
   View,
   ViewDifference,
   ViewFunction,
   ViewOptions,
+  ViewSnapshot,
+  ViewStore,
   ViewTable,
 } from "../../protocol/views/view-types.js";
 export { RaftNodeError } from "../../raft/runtime/errors.js";
@@ -52,7 +56,12 @@ export function clusterTransport(options: ClusterTransportOptions): ClusterTrans
   const fetch = explainingFetch();
   const dialer: ClientDialer = {
     dial: (baseUrl) =>
-      createConnectTransport({ baseUrl, useBinaryFormat: true, interceptors: [authorize], fetch }),
+      createConnectTransport({
+        baseUrl,
+        useBinaryFormat: true,
+        interceptors: [authorize, endStreamsOfCachedPage],
+        fetch,
+      }),
     neverSent: () => false,
     close: async () => {},
   };

@@ -16,6 +16,7 @@ import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { NODE_AFFINITY, NodeAffinity } from "../cluster/node-affinity.js";
 import { rowOf } from "../failure-table.js";
+import { emitWarning } from "../warn-once.js";
 import type { Argument, DatabaseCalls } from "./database-calls.js";
 import { callerError } from "./remote-errors.js";
 import { CHECK_MS, SilenceWatch } from "./silence-watch.js";
@@ -33,6 +34,7 @@ export class RemoteViewSource implements ViewSource {
   readonly deadlineMs: number;
   readonly stopped: AbortSignal;
   readonly random = Math.random;
+  readonly warn = emitWarning;
   readonly #affinity = new NodeAffinity();
   /** Undefined until a stream has responded. */
   #streamId: Uint8Array | undefined;

@@ -104,6 +104,7 @@ export function localSource(streams: ViewStreams, selection: Selection): ViewSou
       return problem;
     },
     random: () => port.random(),
+    warn: (message) => port.logger.warn({}, message),
     async follow(receive, signal, deadlineMs) {
       try {
         reader = await streams.open(selection, { signal, deadlineMs });

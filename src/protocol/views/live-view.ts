@@ -7,15 +7,17 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import { type Backoff, backoffMs, fullBackoffMs } from "../../util/backoff.js";
-import type { Clock } from "../../util/clock.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { interruptible } from "../../util/interruptible.js";
 import { onAbortOf } from "../../util/shared-signal.js";
+import { shown } from "../../util/shown.js";
 import { toError } from "../../util/thrown.js";
-import { Backlog, idOf, ViewCopy } from "./view-copy.js";
+import { snapshotStore } from "./snapshot-store.js";
+import { Backlog, ViewCopy } from "./view-copy.js";
 import { checkedOptions } from "./view-options.js";
 import { type CopiedRow, type StreamUpdate, VIEW_PROGRESS_MS } from "./view-stream.js";
-import type { View, ViewDifference, ViewOptions, ViewTable } from "./view-types.js";
+import type { View, ViewDifference, ViewOptions, ViewStore } from "./view-types.js";
 
 /** The streams of one view, from a replica or over the network. */
 export interface ViewSource {
@@ -26,6 +28,7 @@ export interface ViewSource {
   /** Why the last attempt to open or to read a stream has failed, and the code that a query would then have. */
   readonly problem: { readonly message: string; readonly code?: RaftNodeErrorCode } | undefined;
   random(): number;
+  warn(message: string): void;
   /** Reads one stream until it ends or the signal aborts. It rejects if another stream would not help. */
   follow(
     receive: (update: StreamUpdate<CopiedRow>) => void,
@@ -41,6 +44,18 @@ const REOPENING: Backoff = { firstMs: 200, longestMs: 4_000 };
 /** A proxy may pass the request of `sync` to another node than that of the stream, so it is repeated. */
 const REMINDING: Backoff = { firstMs: 50, longestMs: 1_000 };
 
+/**
+ * Returns the store through which a user interface follows a view, as in React's `useSyncExternalStore`. Each view has one store.
+ * @throws TypeError if the argument is not a view
+ */
+export function viewStore<Tables>(view: View<Tables>): ViewStore<Tables>;
+export function viewStore(view: unknown): ViewStore<unknown> {
+  if (view instanceof LiveView) return LiveView.storeOf(view);
+  throw new TypeError(
+    `viewStore needs a view, as in viewStore(await db.views.NAME()), but got ${shown(view)}`,
+  );
+}
+
 export class LiveView implements View {
   readonly #copy: ViewCopy;
   readonly #name: string;
@@ -52,8 +67,9 @@ export class LiveView implements View {
   /** The current stream, once the copy has had a complete update from it. The signal aborts when the stream ends. */
   #stream: AbortSignal | undefined;
   #isLoading = false;
-  /** They are called after each complete update, and when a stream ends. */
+  /** They are called after each complete update, when a load begins, and when a stream or the view ends. */
   readonly #listeners = new Set<() => void>();
+  #store: ViewStore | undefined;
 
   /** Resolves once the copy is complete. */
   static async open(name: string, source: ViewSource, given: ViewOptions = {}): Promise<View> {
@@ -68,7 +84,19 @@ export class LiveView implements View {
     await view.#until(() => view.#tables !== undefined || !view.#isLoading, ended);
     if (view.#tables === undefined) view.#fail(view.#timeout("open", deadlineMs, source.problem?.code));
     view.#requireOpen(signal);
+    // A program that waits without a limit for the opening must still hear of a later outage.
+    view.#warnOfOutages(Number.isFinite(deadlineMs) ? deadlineMs : source.deadlineMs);
     return view;
+  }
+
+  static storeOf(view: LiveView): ViewStore {
+    view.#store ??= snapshotStore({
+      copy: view.#copy,
+      status: () => ({ tables: view.#tables ?? {}, isConnected: view.isConnected, error: view.#failure }),
+      listen: (listener) => view.#listeners.add(listener),
+      warn: (problem) => view.#warn(problem),
+    });
+    return view.#store;
   }
 
   private constructor(
@@ -80,6 +108,13 @@ export class LiveView implements View {
     this.#source = source;
     this.#copy = new ViewCopy(name, maxBytes);
     this.#ending = abortedWith(signal);
+    // The stream and the loops must hear of the end first.
+    onAbortOf(this.#ending.signal, () => void Promise.resolve().then(() => this.#notify()));
+  }
+
+  /** Vue wraps no object with a tag of its own in a proxy, behind which private fields would throw. */
+  get [Symbol.toStringTag](): string {
+    return "View";
   }
 
   get tables(): View["tables"] {
@@ -131,14 +166,14 @@ export class LiveView implements View {
     const copy = this.#copy;
     const backlog = new Backlog();
     const loop = abortedWith(left, this.#ending.signal);
-    copy.backlogs.add(backlog);
+    copy.observers.add(backlog);
     try {
       if (!loop.signal.aborted) yield { rows: copy.allRows(), index: copy.index };
       while (await this.#until(() => !backlog.isEmpty, loop.signal))
         if (!backlog.isEmpty) yield { rows: backlog.take(), index: copy.index };
       if (!left.aborted) this.#requireIntact();
     } finally {
-      copy.backlogs.delete(backlog);
+      copy.observers.delete(backlog);
       loop.abort();
     }
   }
@@ -178,33 +213,43 @@ export class LiveView implements View {
       this.#fail(toError(error));
     }
     this.#isLoading ||= update.reset;
-    if (!update.isComplete) return;
+    if (update.isComplete) this.#connect(stream);
+    if (update.isComplete || update.reset) this.#notify();
+  }
+
+  #connect(stream: AbortSignal): void {
     if (this.#isLoading) {
       // A table stays, without rows, if a new release no longer selects it.
-      const tables = [...this.#copy.tables.keys()].map((name) => [name, this.#tableNamed(name)]);
+      const tables = [...this.#copy.tables.keys()].map((name) => [
+        name,
+        this.#copy.table(name, () => this.#requireIntact()),
+      ]);
       this.#tables = Object.freeze({ ...Object.fromEntries(tables), ...this.#tables });
     }
     this.#stream = stream;
     this.#isLoading = false;
-    this.#notify();
   }
 
-  /** The table remains valid across loads, so a program may keep it. */
-  #tableNamed(name: string): ViewTable<unknown, unknown> {
-    const rows = (): ReadonlyMap<string, CopiedRow> => {
-      this.#requireIntact();
-      return this.#copy.tables.get(name) ?? new Map();
+  #warnOfOutages(afterMs: number): void {
+    let cancelTimer: Cancel | undefined;
+    const warn = (): void => {
+      const cause = this.#isLoading ? "it is still loading" : this.#source.problem?.message;
+      this.#warn(
+        `has been disconnected for ${afterMs} ms, and keeps trying: ${cause ?? "its stream has ended"}`,
+      );
     };
-    return {
-      get: (key) => rows().get(idOf(key))?.value,
-      has: (key) => rows().has(idOf(key)),
-      get size() {
-        return rows().size;
-      },
-      *[Symbol.iterator]() {
-        for (const { key, value } of rows().values()) yield [key, value];
-      },
+    const check = (): void => {
+      if (this.isConnected || this.#ending.signal.aborted) {
+        cancelTimer?.();
+        cancelTimer = undefined;
+      } else cancelTimer ??= this.#source.clock.after(afterMs, warn);
     };
+    this.#listeners.add(check);
+    check();
+  }
+
+  #warn(problem: string): void {
+    this.#source.warn(`view ${this.#name} ${problem}`);
   }
 
   /** Resolves with true when the current stream has delivered what `sync` needs, and with false when the signal aborts. */

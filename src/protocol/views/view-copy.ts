@@ -4,7 +4,7 @@ import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { encodeValue } from "../values/plain-data.js";
 import type { CopiedRow, StreamUpdate } from "./view-stream.js";
-import type { ViewDifference } from "./view-types.js";
+import type { ViewDifference, ViewTable } from "./view-types.js";
 
 /** Maps the id of each key to its row. */
 type Rows = Map<string, CopiedRow>;
@@ -15,8 +15,13 @@ interface RowDifference {
   readonly after: CopiedRow;
 }
 
+/** Hears of each row that a complete update writes. */
+export interface CopyObserver {
+  add(keyId: string, difference: RowDifference): void;
+}
+
 /** The differences that one loop has yet to get. It has at most one for each row, however slow the loop is. */
-export class Backlog {
+export class Backlog implements CopyObserver {
   readonly #differences = new Map<string, RowDifference>();
 
   get isEmpty(): boolean {
@@ -40,12 +45,14 @@ export class Backlog {
 
 export class ViewCopy {
   index: LogIndex = 0n;
-  readonly backlogs = new Set<Backlog>();
+  readonly observers = new Set<CopyObserver>();
   #current = new Tables([]);
   /** Defined during a load. */
   #loading: Tables | undefined;
-  /** The changes since the last complete update. */
-  #waiting: CopiedRow[] = [];
+  /** The last change of each row since the last complete update. */
+  readonly #waiting = new Map<string, CopiedRow>();
+  /** The size of the values among them, which the next state will contain. */
+  #waitingBytes = 0;
 
   constructor(
     private readonly name: string,
@@ -54,6 +61,24 @@ export class ViewCopy {
 
   get tables(): ReadonlyMap<string, ReadonlyMap<string, CopiedRow>> {
     return this.#current.rows;
+  }
+
+  /** The table remains valid across loads, so a program may keep it. @param beforeRead may throw to refuse a read */
+  table(name: string, beforeRead?: () => void): ViewTable<unknown, unknown> {
+    const rows = (): ReadonlyMap<string, CopiedRow> => {
+      beforeRead?.();
+      return this.tables.get(name) ?? new Map();
+    };
+    return {
+      get: (key) => rows().get(idOf(key))?.value,
+      has: (key) => rows().has(idOf(key)),
+      get size() {
+        return rows().size;
+      },
+      *[Symbol.iterator]() {
+        for (const { key, value } of rows().values()) yield [key, value];
+      },
+    };
   }
 
   allRows(): ViewDifference["rows"] {
@@ -66,19 +91,20 @@ export class ViewCopy {
   apply({ reset, tables, rows, index, isComplete }: StreamUpdate<CopiedRow>): void {
     if (reset) {
       this.#loading = new Tables(tables);
-      this.#waiting = [];
+      this.#clearWaiting();
     }
     const loading = this.#loading;
-    for (const row of rows) {
-      if (loading === undefined) this.#waiting.push(row);
-      else this.#load(loading, row);
+    if (loading !== undefined) {
+      for (const row of rows) this.#load(loading, row);
+      if (isComplete) this.#switchTo(loading);
+    } else if (isComplete && this.#waiting.size === 0) {
+      for (const row of rows) this.#write(row);
+    } else {
+      for (const row of rows) this.#hold(row);
+      if (isComplete) this.#applyWaiting();
     }
-    if (isComplete) {
-      if (loading === undefined) this.#applyWaiting();
-      else this.#switchTo(loading);
-      this.index = index;
-    }
-    if ((loading ?? this.#current).bytes <= this.maxBytes) return;
+    if (isComplete) this.index = index;
+    if (Math.max((loading ?? this.#current).bytes, this.#waitingBytes) <= this.maxBytes) return;
     const problem = `the copy of view ${this.name} exceeds ${this.maxBytes} bytes: select fewer rows, or raise its option maxBytes`;
     throw new RaftNodeError("tooLarge", problem);
   }
@@ -90,18 +116,35 @@ export class ViewCopy {
     loading.write(id, known !== undefined && isSame(known, row) ? known : row);
   }
 
+  /** A node of 0.8.0 sends every value of a row, and deletions of rows that the copy has never had. */
+  #hold(row: CopiedRow): void {
+    const keyId = idOf(row.key);
+    const id = `${row.table} ${keyId}`;
+    this.#waitingBytes += sizeOf(row) - sizeOf(this.#waiting.get(id));
+    if (row.deleted && !this.tables.get(row.table)?.has(keyId)) this.#waiting.delete(id);
+    else this.#waiting.set(id, row);
+  }
+
   #applyWaiting(): void {
-    for (const after of this.#waiting.splice(0)) {
-      const id = idOf(after.key);
-      this.#report(id, this.#current.write(id, after), after);
-    }
+    for (const row of this.#waiting.values()) this.#write(row);
+    this.#clearWaiting();
+  }
+
+  #clearWaiting(): void {
+    this.#waiting.clear();
+    this.#waitingBytes = 0;
+  }
+
+  #write(row: CopiedRow): void {
+    const id = idOf(row.key);
+    this.#report(id, this.#current.write(id, row), row);
   }
 
   #switchTo(loaded: Tables): void {
     const old = this.tables;
     this.#current = loaded;
     this.#loading = undefined;
-    if (this.backlogs.size === 0) return;
+    if (this.observers.size === 0) return;
     for (const [table, rows] of old)
       for (const [id, row] of rows)
         if (!loaded.rows.get(table)?.has(id)) this.#report(id, row, { ...row, deleted: true });
@@ -110,7 +153,7 @@ export class ViewCopy {
   }
 
   #report(id: string, before: CopiedRow | undefined, after: CopiedRow): void {
-    if (before !== after) for (const backlog of this.backlogs) backlog.add(id, { before, after });
+    if (before !== after) for (const observer of this.observers) observer.add(id, { before, after });
   }
 }
 
@@ -129,13 +172,13 @@ class Tables {
     const before = rows.get(id);
     if (row.deleted) rows.delete(id);
     else rows.set(id, row);
-    this.bytes += (row.deleted ? 0 : row.bytes) - (before?.bytes ?? 0);
+    this.bytes += sizeOf(row) - sizeOf(before);
     return before;
   }
 }
 
 /** Returns the same text for keys that a table takes for equal, and for no others. */
-export function idOf(key: unknown): string {
+function idOf(key: unknown): string {
   return Array.isArray(key) ? `[${key.map(idOf).join()}]` : idOfPart(key);
 }
 
@@ -148,7 +191,11 @@ function idOfPart(part: unknown): string {
   );
 }
 
-function isSame(before: CopiedRow | undefined, after: CopiedRow): boolean {
+function sizeOf(row: CopiedRow | undefined): number {
+  return row === undefined || row.deleted ? 0 : row.bytes;
+}
+
+export function isSame(before: CopiedRow | undefined, after: CopiedRow): boolean {
   if (before === undefined || after.deleted) return before === undefined && after.deleted;
   return before.bytes === after.bytes && encodeValue(before.value) === encodeValue(after.value);
 }

@@ -103,6 +103,27 @@ export interface View<Tables = AnyTables> extends AsyncIterable<ViewDifference<T
   close(): void;
 }
 
+/** What a user interface shows of a view. It stays the same object until one of its members changes. */
+export interface ViewSnapshot<Tables = AnyTables> {
+  /**
+   * A table is a new object exactly when its rows have changed. No rows are copied, so the tables of an old snapshot have the current
+   * rows too. After a final error, they keep their rows.
+   */
+  readonly tables: View<Tables>["tables"];
+  /** Whether the copy follows the database. */
+  readonly isConnected: boolean;
+  /** The final error, if the view has failed. */
+  readonly error: Error | undefined;
+}
+
+/** The result of `viewStore`. Its functions need no `this`. */
+export interface ViewStore<Tables = AnyTables> {
+  /** Calls the listener whenever there is a new snapshot, until the returned function is called. That does not close the view. */
+  readonly subscribe: (listener: () => void) => () => void;
+  /** Returns the current snapshot. */
+  readonly getSnapshot: () => ViewSnapshot<Tables>;
+}
+
 /** A member of `db.views`. It resolves once the copy is complete. */
 export type ViewFunction<Input, Tables> = (...args: Arguments<Input, ViewOptions>) => Promise<View<Tables>>;
 

@@ -12,10 +12,12 @@ import { MAX_DELAY_MS, systemClock } from "../../../src/util/system-clock.js";
 import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { failsWith, LOST, UNTRUSTED } from "../scripted-nodes.js";
 import type { machine } from "./jobs.js";
+import { collectViewWarnings } from "./view-warnings.js";
 
 beforeEach(() => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   vi.spyOn(Math, "random").mockReturnValue(0.99);
+  collectViewWarnings();
 });
 afterEach(() => {
   vi.restoreAllMocks();

@@ -28,6 +28,7 @@ import { type TestReplica, testCluster } from "../../../src/testing.js";
 import { untilAborted } from "../../../src/util/until-aborted.js";
 import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { expose, machine, type Write } from "./jobs.js";
+import { collectViewWarnings } from "./view-warnings.js";
 
 const TICK_MS = 100;
 const ADDRESSES = [1n, 2n, 3n].map(addressOf);
@@ -133,6 +134,7 @@ export async function simulatedNodes(options: NodeOptions = {}) {
 
   return {
     ...{ cluster, calls, responses, frozen, to, advance, run, connect },
+    warnings: collectViewWarnings(),
     open: (client?: ClientOptions) => run(connect(client).views.ofWorker(7)),
     write: async (...writes: Write[]) => (await cluster.leader()).commands.write(writes),
     /** Returns the node of each stream that was requested. */

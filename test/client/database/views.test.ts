@@ -42,6 +42,23 @@ test.each(
   },
 );
 
+test("a view warns once of each outage that lasts for its deadline, and names the cause", async () => {
+  const { cluster, connect, advance, run, warnings } = await simulatedNodes();
+  const view = await run(connect().views.ofWorker(7, { deadlineMs: 15_000 }));
+  const counts: number[] = [];
+  for (const outageMs of [1_000, 35_000, 16_000]) {
+    for (const id of [1, 2, 3]) cluster.crash(id);
+    await advance(outageMs);
+    for (const id of [1, 2, 3]) await cluster.restart(id);
+    await run(view.sync());
+    counts.push(warnings.length);
+  }
+  view.close();
+  await advance(16_000);
+  expect([...counts, warnings.length]).toEqual([0, 1, 2, 2]);
+  expect(warnings[0]).toMatch(/view ofWorker has been disconnected for 15000 ms.*refused/);
+});
+
 test("views spread over the nodes, and make no calls while they are idle", async () => {
   const { connect, calls, advance, run, streams } = await simulatedNodes();
   const db = connect();

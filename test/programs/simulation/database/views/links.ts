@@ -10,8 +10,10 @@ import { portOf, type TestReplica } from "../../../../../src/testing/cluster/tes
 import type { Random } from "../../../../../src/testing/time/random.js";
 import { abortedWith } from "../../../../../src/util/aborted-with.js";
 import { delay } from "../../../../../src/util/delay.js";
+import { Violated } from "../history.js";
 import type { ObservedWorld } from "../observed-world.js";
 import type { Selected } from "./model.js";
+import { Rounds } from "./rounds.js";
 
 const MAX_DELAYS_MS = [1, 60, 600];
 const MAX_STREAM_MS = 8_000;
@@ -27,6 +29,7 @@ export class Links {
   constructor(
     private readonly world: ObservedWorld,
     private readonly random: Random,
+    private readonly violations: Violated[],
     private readonly onUpdate: () => void,
   ) {}
 
@@ -41,7 +44,7 @@ export class Links {
           const { views } = node.machine;
           if (views === undefined) throw new TypeError("the release has no views");
           const open = views.open.bind(views);
-          views.open = (...args) => this.#delayed(open(...args));
+          views.open = (...args) => this.#delayed(open(...args), node);
           views.onLoad = (cause) => this.world.count(`view load after ${cause}`);
           const server = new ViewStreams(views, node.machine, portOf(process, raft));
           this.#servers.add(server);
@@ -64,6 +67,7 @@ export class Links {
       stopped: new AbortController().signal,
       problem: undefined,
       random: () => random.float(),
+      warn: (message) => world.note("a client", message),
       follow: async (receive, signal, deadlineMs) => {
         if (this.#servers.size === 0) return;
         const server = random.pick([...this.#servers]);
@@ -83,15 +87,20 @@ export class Links {
   }
 
   /** In a test cluster, a load would otherwise take no time, and meet no write. */
-  #delayed(reader: ViewReader): ViewReader {
+  #delayed(reader: ViewReader, { machine }: TestReplica): ViewReader {
     const { world, random } = this;
     const next = reader.next.bind(reader);
     const maxDelayMs = random.pick(MAX_DELAYS_MS);
+    const rounds = new Rounds();
     let isLoading = false;
     reader.next = async () => {
       this.onUpdate();
+      const { appliedIndex } = machine;
       const update = await next();
       if (update === undefined) return undefined;
+      const problem = rounds.problemOf(update, appliedIndex);
+      if (problem !== undefined)
+        this.violations.push(new Violated("a copy lags by two rounds at most", problem));
       const { reset, rows, isComplete } = update;
       isLoading = (isLoading || reset) && !isComplete;
       if (isLoading && rows.some(({ decoded }) => decoded.deleted))

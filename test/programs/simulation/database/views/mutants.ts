@@ -7,9 +7,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "write routed only by its new value",
     why: "a row that moves to another range of an index stays in the copy",
-    find: "rangesWith(orders, key, encodedKey, text); const left = rangesWith(orders, key, encodedKey, oldText);",
-    replace:
-      "rangesWith(orders, key, encodedKey, text); const left = rangesWith(orders, key, encodedKey, text ?? oldText);",
+    find: "if (from !== undefined && from !== to) ranges.visit(from, note);",
+    replace: "if (from !== undefined && to === undefined) ranges.visit(from, note);",
   },
   {
     name: "no load after a snapshot",
@@ -26,8 +25,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "copy shows an incomplete update",
     why: "a reader sees a part of a command",
-    find: "if (loading === undefined) this.#waiting.push(row);",
-    replace: "if (loading === undefined) { this.#waiting.push(row); this.#applyWaiting(); }",
+    find: "for (const row of rows) this.#hold(row);",
+    replace: "for (const row of rows) this.#write(row);",
   },
   {
     name: "no deletions after a load",
@@ -38,8 +37,21 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "changes dropped during a load",
     why: "the rows of earlier slices are outdated",
-    find: "unread: this.#progress[at]?.unread ?? end,",
-    replace: "unread: this.isLoading ? end : (this.#progress[at]?.unread ?? end),",
+    find: "cursors.every((cursor) => cursor.read(batch));",
+    replace: "cursors.every((cursor) => cursor.read(this.isLoading ? { rows: [], bytes: 0 } : batch));",
+  },
+  {
+    name: "round sends replaced values",
+    why: "a slow reader falls ever further behind",
+    find: "if (!this.#isInRound(change.next) && this.#contains(change.to))",
+    replace:
+      "if (this.#contains(change.to) && (!this.#isInRound(change.next) || change.next.next === undefined && this.#contains(change.next.to)))",
+  },
+  {
+    name: "slice has rows of the next round",
+    why: "a row that enters and leaves within one round stays in the copy",
+    find: "if (!cursor?.isInNextRound(row.recordKey))",
+    replace: "if (true)",
   },
   {
     name: "sync does not wait for the copy",

@@ -38,7 +38,7 @@ export class Viewers {
   constructor(world: ObservedWorld, history: History) {
     const random = world.random.fork("views");
     this.#parts = { world, history, random, sightings: [], violations: [] };
-    this.links = new Links(world, random, () => {
+    this.links = new Links(world, random, this.#parts.violations, () => {
       for (const view of this.#open.keys()) view.observe();
     });
   }
