@@ -261,6 +261,8 @@ describe("alerts and dashboard", () => {
     ["raftnode_groups_led", new Set()],
     ["raftnode_groups_impaired", new Set()],
     ["raftnode_groups_diverged", new Set()],
+    ["raftnode_groups_stuck", new Set(["cause"])],
+    ["raftnode_network_one_way_peers", new Set()],
   ]);
 
   beforeAll(async () => {

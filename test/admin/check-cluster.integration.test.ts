@@ -6,6 +6,7 @@ import { expect, test } from "vitest";
 import { checkCluster } from "../../src/admin/diagnosis/check-cluster.js";
 import type { NodeResult } from "../../src/admin/diagnosis/node-result.js";
 import { MetricsResponseSchema, Role } from "../../src/gen/service_pb.js";
+import { response } from "../cli/doctor/responses.js";
 import { propertyRuns } from "../support/property.js";
 
 type Kind = "voter" | "learner" | "stranger";
@@ -209,6 +210,18 @@ test("a node whose latest write was slow gets a warning", () => {
   expect(checkCluster([{ endpoint: "h:1", metrics, clockAheadMs: 0 }])).toContainEqual(
     expect.objectContaining({ severity: "warning", check: "disk", says: expect.stringContaining("2000 ms") }),
   );
+});
+
+test.each([
+  { situation: "knows a leader", facts: {}, state: "Probe", found: ["node 2: it is stuck: why"] },
+  { situation: "knows no leader", facts: { leaderId: 0n }, state: "Probe", found: [] },
+  { situation: "is impaired", facts: { impairment: "why" }, state: "Probe", found: [] },
+  { situation: "receives a snapshot", facts: {}, state: "Snapshot", found: [] },
+])("a stuck node that $situation is reported by one check only", ({ facts, state, found }) => {
+  const leader = response(1n, { peers: [{ id: 2n, state, recentActive: true }] });
+  const findings = checkCluster([leader, response(2n, { stuck: "why", ...facts }), response(3n)]);
+  const stuck = findings.filter(({ check }) => check === "stuck");
+  expect(stuck.map(({ subject, says }) => `${subject}: ${says}`)).toEqual(found);
 });
 
 test("a node that cannot serve is reported as a problem", () => {

@@ -88,6 +88,8 @@ export async function surveyHosts(
   await Promise.all(
     responses.map(({ endpoint, response }) => refuseCopy(dialer, endpoint, response, timeoutMs)),
   );
+  // Otherwise a process that cannot dial would make its peers seem down, and the majority lost.
+  responses.push(...(await Promise.all(behindOneWayLinks(responses, endpoints).map(ask))).flat());
   // Prefer the endpoint that reached the most processes. A process without groups knows no peers.
   const [best] = responses.toSorted((a, b) => respondingCount(b) - respondingCount(a));
   if (best === undefined) return { failures, singleGroupNodes };
@@ -147,6 +149,15 @@ function isUnimplemented(error: unknown): boolean {
 
 function metricsOf({ response: { id, processes } }: HostResponse): MetricsResponse | undefined {
   return processes.find((report) => report.id === id)?.metrics;
+}
+
+/** Returns the untried addresses of the processes that the endpoints hear, but that none of them has reached. */
+function behindOneWayLinks(hosts: readonly HostResponse[], tried: readonly string[]): string[] {
+  const reports = hosts.flatMap(({ response }) => response.processes);
+  const heard = new Set(hosts.flatMap((host) => metricsOf(host)?.oneWayPeers ?? []));
+  for (const { id, metrics } of reports) if (metrics !== undefined) heard.delete(id);
+  const addresses = reports.filter(({ id }) => heard.has(id)).map(({ address }) => address);
+  return [...new Set(addresses)].filter((address) => !tried.includes(address));
 }
 
 function respondingCount({ response }: HostResponse): number {

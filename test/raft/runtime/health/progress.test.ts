@@ -2,6 +2,7 @@
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
+import type { Cancel } from "../../../../src/raft/runtime/ports.js";
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";
 import { ELECTION_MS, type Group, type Station, TICK_MS } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
@@ -33,8 +34,9 @@ function write({ node }: Station): void {
   node.propose(bytesOf("x")).catch(ignore);
 }
 
-function mute(group: Group, { id }: Station): void {
+function mute(group: Group, { id }: Station): Cancel {
   group.network.filter = ({ from }) => from !== id;
+  return () => group.network.heal();
 }
 
 async function failedChecks({ node }: Station): Promise<string[]> {
@@ -108,7 +110,7 @@ test.each(Object.entries(SLOW))("no node is stuck because of %s", async (_, run)
   await scene.group.stop();
 });
 
-test.each([
+test.each<{ fault: string; cause: string; says: string; begin: (scene: Scene) => Cancel }>([
   {
     fault: "messages are lost",
     cause: "unconfirmed",
@@ -133,6 +135,7 @@ test.each([
     says: "do not reach",
     begin: ({ group, follower }: Scene) => {
       group.network.filter = ({ to, msgType }) => to !== follower.id || msgType !== MessageType.MsgAppend;
+      return () => group.network.heal();
     },
   },
 ])(
@@ -145,8 +148,7 @@ test.each([
     expect(await probeFor(group, 2 * ELECTION_MS - TICK_MS)).toEqual([]);
     expect(await probeFor(group, 5 * TICK_MS)).toEqual([`${follower.id} ${cause}`]);
     expect(follower.node.status().stuck?.message).toContain(says);
-    release?.();
-    group.network.heal();
+    release();
     await group.clock.advance(2 * ELECTION_MS);
     expect(follower.node.stuck).toBeUndefined();
     await group.stop();
