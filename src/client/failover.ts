@@ -51,6 +51,12 @@ export interface AttemptOptions {
   readonly headers: Readonly<Record<string, string>>;
 }
 
+/** What probes reveal about the address of a load balancer. See `NodeMonitor`. */
+export interface BalancerProbes {
+  isOnlyAddress(endpoint: string): boolean;
+  suspect(endpoint: string): void;
+}
+
 type Send<T> = (transport: Transport, options: AttemptOptions, endpoint: string) => Promise<T>;
 
 /** The deadline left no time for another attempt. */
@@ -66,11 +72,19 @@ const MAX_DEADLINE_MS = 2 ** 31 - 1;
 const NO_RESPONSE: ReadonlySet<string> = new Set(["unreachable", "deadlineExceeded"]);
 /** Reasons that a call fails with as a side effect of being cancelled. */
 const NO_CONNECTION: ReadonlySet<string> = new Set(["unreachable", "connectionLost"]);
+/** Reasons that a call fails with on a node that is stuck or cut off. */
+const NO_PROGRESS: ReadonlySet<string> = new Set([
+  "noLeader",
+  "readDropped",
+  "proposalDropped",
+  "deadlineExceeded",
+]);
 
 export class Failover {
   /** @param deadlineMs the deadline of calls that do not set one */
   constructor(
     private readonly nodes: KnownNodes,
+    private readonly probes: BalancerProbes,
     readonly deadlineMs: number,
   ) {}
 
@@ -104,11 +118,14 @@ export class Failover {
         nodes.refreshWhenDue(endpoint, retries !== undefined);
         return response;
       } catch (error) {
-        if (nodes.preferred === endpoint) nodes.preferred = undefined;
+        const isOnlyAddress = this.probes.isOnlyAddress(endpoint);
+        if (nodes.preferred === endpoint && !isOnlyAddress) nodes.preferred = undefined;
         const failure =
           plan.classify?.(error, endpoint) ?? failureOf(error, endpoint, plan.changes, nodes.neverSent);
         nodes.noteFailure(failure.reason);
-        retries ??= new Retries(nodes, plan, { deadlineMs, deadlineAtMs, signal });
+        if ((isOnlyAddress || NO_PROGRESS.has(failure.reason)) && plan.endpoint === undefined)
+          this.probes.suspect(endpoint);
+        retries ??= new Retries(nodes, this.probes, plan, { deadlineMs, deadlineAtMs, signal });
         endpoint = await retries.next(nodes.withAdvice(failure), timeoutMs, performance.now() - sentMs);
       }
     }
@@ -145,6 +162,7 @@ class Retries {
 
   constructor(
     private readonly nodes: KnownNodes,
+    private readonly probes: BalancerProbes,
     private readonly plan: CallPlan,
     private readonly limits: {
       readonly deadlineMs: number;
@@ -174,7 +192,10 @@ class Retries {
     this.#requireWanted(failure);
     this.#tried.add(failure.endpoint);
     this.#isWorthRepeating ||= !failure.isPermanentThere;
-    const other = mayRetry && plan.endpoint === undefined ? this.#otherInRound(failure) : undefined;
+    // The members behind a load balancer may be out of reach, and trying each would use up the deadline.
+    const only = nodes.endpoints.find((endpoint) => this.probes.isOnlyAddress(endpoint));
+    const fixed = plan.endpoint ?? (failure.isPermanentThere ? undefined : only);
+    const other = mayRetry && fixed === undefined ? this.#otherInRound(failure) : undefined;
     if (other === undefined && !(mayRetry && this.#isWorthRepeating)) {
       throw clientError("", failure, this.#attempts.outcome);
     }
@@ -185,7 +206,7 @@ class Retries {
     const backoff = backoffMs(BACKOFF, this.#round, nodes.random);
     // All clients were advised the same delay, so it needs jitter too.
     const waitMs = Math.max(backoff, failure.retryAfterMs * (1 + nodes.random() / 4));
-    const first = plan.endpoint ?? failure.leaderAddress ?? nodes.pick(nodes.endpoints);
+    const first = fixed ?? failure.leaderAddress ?? nodes.pick(nodes.endpoints);
     this.#tried.clear();
     this.#isWorthRepeating = false;
     this.#round += 1;

@@ -2,7 +2,7 @@
 
 import { create, type DescMessage, type DescMethodUnary, type MessageShape } from "@bufbuild/protobuf";
 import type { Transport } from "@connectrpc/connect";
-import { RaftMetricsService } from "../gen/service_pb.js";
+import { type LeaderResponse, RaftMetricsService } from "../gen/service_pb.js";
 import { errorDetail } from "../protocol/connect-errors.js";
 import type { GroupId } from "../raft/core/types.js";
 import { GROUP_HEADER } from "../raft/transport/headers.js";
@@ -122,6 +122,19 @@ export class KnownNodes {
     return this.#options.dialer.dial(endpoint);
   }
 
+  /** Whether a member has this address, which therefore leads to no other node. */
+  isMember(endpoint: string): boolean {
+    return this.#newestMembers?.addresses.includes(endpoint) === true;
+  }
+
+  get canReconnect(): boolean {
+    return this.#options.dialer.reconnect !== undefined;
+  }
+
+  reconnect(endpoint: string): void {
+    this.#options.dialer.reconnect?.(endpoint);
+  }
+
   pick(candidates: readonly string[]): string {
     return candidates[Math.floor(this.random() * candidates.length)] ?? "";
   }
@@ -129,15 +142,20 @@ export class KnownNodes {
   /** Whether a call that failed with this error certainly never reached its node. */
   readonly neverSent = (error: unknown): boolean => this.#options.dialer.neverSent(error);
 
-  /** Sends one of the client's own queries, such as for the leader. */
-  query<I extends DescMessage, O extends DescMessage>(
+  async askForLeader(endpoint: string, timeoutMs: number, signal?: AbortSignal): Promise<LeaderResponse> {
+    return await this.#query(endpoint, RaftMetricsService.method.leader, timeoutMs, this.#headers, signal);
+  }
+
+  /** Sends one of the client's own queries. */
+  #query<I extends DescMessage, O extends DescMessage>(
     endpoint: string,
     method: DescMethodUnary<I, O>,
     timeoutMs: number,
-    own = this.#headers,
+    own: RequestHeaders,
+    signal?: AbortSignal,
   ): Promise<MessageShape<O>> {
     const headers = { ...this.credentials, ...own };
-    return callUnary(this.dial(endpoint), method, create(method.input), { timeoutMs, headers }).catch(
+    return callUnary(this.dial(endpoint), method, create(method.input), { timeoutMs, headers, signal }).catch(
       (error: unknown) => {
         this.noteFailure(errorDetail(error)?.reason);
         throw error;
@@ -210,7 +228,7 @@ export class KnownNodes {
 
   async #ask(endpoint: string, headers: RequestHeaders): Promise<KnownCluster> {
     return knownCluster(
-      await this.query(endpoint, RaftMetricsService.method.members, REFRESH_DEADLINE_MS, headers),
+      await this.#query(endpoint, RaftMetricsService.method.members, REFRESH_DEADLINE_MS, headers),
     );
   }
 

@@ -6,6 +6,8 @@ import type { ClientTls } from "../rpc/dialing/tls.js";
 
 /** A dialer for a `PlacementClient`. Closing the client also closes the dialer. */
 export interface ClientDialer extends PeerDialer {
+  /** @internal Makes later calls to this address use new connections. Those in flight finish on the old ones. */
+  reconnect?(address: string): void;
   close(): Promise<void>;
 }
 

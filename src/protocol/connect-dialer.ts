@@ -69,6 +69,11 @@ export class ConnectDialer implements PeerDialer {
     return this.#dialer.dialAnew(address);
   }
 
+  /** @internal */
+  reconnect(address: string): void {
+    this.#dialer.reconnect(address);
+  }
+
   /** Returns call metrics by address and RPC, for the addresses with open sessions. */
   metrics(): readonly DialledRpcView[] {
     return this.#dialer.metrics();

@@ -17,7 +17,8 @@ function realClock(keepsAlive: boolean): Clock {
 
     after(delayMs: number, run: () => void): Cancel {
       const timer = setTimeout(run, Math.min(Math.max(delayMs, 0), MAX_DELAY_MS));
-      if (!keepsAlive) timer.unref();
+      // The timers of a browser have no `unref`.
+      if (!keepsAlive) timer.unref?.();
       return () => clearTimeout(timer);
     },
 
@@ -25,7 +26,7 @@ function realClock(keepsAlive: boolean): Clock {
       // A period out of range never fires.
       if (!(periodMs > 0 && periodMs <= MAX_DELAY_MS)) return () => {};
       const timer = setInterval(run, periodMs);
-      if (!keepsAlive) timer.unref();
+      if (!keepsAlive) timer.unref?.();
       return () => clearInterval(timer);
     },
 

@@ -95,6 +95,8 @@ export async function endOf(call: Promise<unknown>): Promise<unknown> {
   for (let timers = 0; outcomes.length === 0; timers += 1) {
     if (vi.getTimerCount() === 0 || timers === MAX_TIMERS) throw new Error("the call does not end");
     await vi.advanceTimersToNextTimerAsync();
+    // If several timers were due together, the effects of the later ones are still pending.
+    await vi.advanceTimersByTimeAsync(0);
   }
   return outcomes[0];
 }

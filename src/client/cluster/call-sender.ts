@@ -22,7 +22,6 @@ import {
   type UnaryResponse,
 } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
-import { RaftMetricsService } from "../../gen/service_pb.js";
 import { hasSideEffects, isIdempotent } from "../../protocol/retry-safety.js";
 import { ON_SILENCE, REPORTS_PROGRESS } from "../../rpc/dialing/peer-dialer.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
@@ -37,8 +36,8 @@ import { withConnectionLimit } from "./browser-connections.js";
 import { mayFollowAcceptedCopy } from "./browser-resend.js";
 import { attemptFailure, callError, NotSent, statesOutcome, withoutDenial } from "./failures.js";
 import type { NodeAffinity } from "./node-affinity.js";
-import { NodeMonitor, type NodeTrouble } from "./node-monitor.js";
-import { NodeWatch } from "./node-watch.js";
+import { NodeMonitor } from "./node-monitor.js";
+import type { NodeTrouble } from "./node-watch.js";
 import type { StreamOrigin } from "./stream-origin.js";
 import { troubleError, UnaryAttempts } from "./unary-attempts.js";
 
@@ -62,18 +61,14 @@ export class CallSender {
   readonly #nodes: KnownNodes;
   readonly #failover: Failover;
   readonly #monitor: NodeMonitor;
-  readonly #watch: NodeWatch;
   #lastEndpoint: string | undefined;
 
   /** @param deadlineMs the deadline of calls that do not set one */
   constructor(nodes: KnownNodes, isBrowser: boolean, deadlineMs: number) {
     this.#isBrowser = isBrowser;
     this.#nodes = nodes;
-    this.#failover = new Failover(nodes, deadlineMs);
-    this.#monitor = new NodeMonitor((endpoint, timeoutMs) =>
-      nodes.query(endpoint, RaftMetricsService.method.leader, timeoutMs),
-    );
-    this.#watch = new NodeWatch((endpoint) => this.#monitor.troubleOf(endpoint, nodes.endpoints));
+    this.#monitor = new NodeMonitor(nodes);
+    this.#failover = new Failover(nodes, this.#monitor, deadlineMs);
   }
 
   /** @param request must not change, because every attempt encodes it */
@@ -104,7 +99,7 @@ export class CallSender {
           request,
           values,
         );
-        const stop = this.#watch.watch(endpoint, onTrouble);
+        const stop = this.#monitor.attempts.watch(endpoint, onTrouble);
         sent.then(stop, stop);
         return sent;
       });
@@ -171,7 +166,7 @@ export class CallSender {
   /** Watches the node of an attempt until the returned function is called. */
   #watchStream(endpoint: string, ending: AbortController, mayAbandon: boolean): Cancel {
     const abandon = (trouble: NodeTrouble): void => ending.abort(troubleError(endpoint, trouble));
-    return this.#watch.watch(endpoint, mayAbandon ? abandon : undefined);
+    return this.#monitor.attempts.watch(endpoint, mayAbandon ? abandon : undefined, true);
   }
 
   async *#responses<T>(
@@ -250,7 +245,10 @@ export class CallSender {
   #select(method: DescMethod, call: Call, candidates: readonly string[], limitMs: number): Promise<string> {
     if (call.affinity === undefined) return this.#monitor.select(candidates, limitMs);
     const ordered = call.affinity.order(method, candidates, this.#nodes.random);
-    const [first] = ordered;
+    const { endpoint: former, problem } = call.affinity;
+    // A view sends no probes while it has a stream, so nothing else would replace its connection to a broken node.
+    if (former !== undefined && problem !== undefined) this.#monitor.suspect(former);
+    const first = ordered.find((endpoint) => this.#monitor.isOnlyAddress(endpoint)) ?? ordered[0];
     return first === undefined || this.#needsProbe(call)
       ? this.#monitor.firstHealthy(ordered, limitMs)
       : Promise.resolve(first);

@@ -15,6 +15,10 @@ export class NodeAffinity {
   /** Why the view has no stream. */
   problem: { readonly message: string; readonly cause?: unknown } | undefined;
 
+  get endpoint(): string | undefined {
+    return this.#endpoint;
+  }
+
   /**
    * Puts the stream's node first for a call about that stream. Otherwise the nodes take turns, in a random order, because a failure
    * may come from one node's release, or from its link to a service that `expose.authorize` needs.

@@ -1,41 +1,42 @@
-// Probes the nodes while calls need them: selects the node for an attempt, and notices when that node hangs or is partitioned.
+// Probes the nodes while calls need them: selects the node for an attempt, and notices when that node hangs, is stuck or is cut off.
 // Nodes are compared with each other, not with a timeout, so that a slow handler or a slow network is not taken for a failure.
 
-import type { LeaderResponse } from "../../gen/service_pb.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { endsWithin } from "../../util/delay.js";
 import { systemClock } from "../../util/system-clock.js";
+import type { KnownNodes } from "../known-nodes.js";
+import { AddressProbe, isHealthy } from "./address-probe.js";
 import { isResponse, NotSent } from "./failures.js";
+import { type NodeTrouble, NodeWatch } from "./node-watch.js";
 
 /** The result of a probe is used for this long, and an attempt waits at most this long for one. */
 const PROBE_INTERVAL_MS = 1_000;
-const PROBE_TIMEOUT_MS = 10_000;
 /** How long the leader may take to respond before other nodes are considered. */
 const LEADER_GRACE_MS = 150;
 
 /** The reasons of a node that does not have the client's group. */
 const NO_REPLICA: ReadonlySet<string | undefined> = new Set(["unknownGroup", "otherCluster"]);
 
-/** A node with a higher rank is preferred. */
+/** A node with a higher rank is preferred. A stuck one ranks as leaderless. */
 const Rank = { unreachable: 0, leaderless: 1, follower: 2, leader: 3 } as const;
-
-/** Why another node would serve a call better. */
-export type NodeTrouble = "silent" | "leaderless";
 
 interface ProbeResult {
   readonly rank: number;
   readonly atMs: number;
+  readonly isStuck?: boolean;
   readonly error?: unknown;
 }
 
 export class NodeMonitor {
+  readonly attempts: NodeWatch = new NodeWatch((endpoint) => this.#troubleOf(endpoint));
+  readonly #addresses = new Map<string, AddressProbe>();
+  /** The addresses whose last probe has failed. Unlike a result, this does not expire. */
+  readonly #failed = new Set<string>();
   readonly #results = new Map<string, ProbeResult>();
-  readonly #probes = new Map<string, Promise<void>>();
+  readonly #probes = new Map<string, { readonly ended: Promise<void>; readonly startedMs: number }>();
   #leader: string | undefined;
 
-  constructor(
-    private readonly askForLeader: (endpoint: string, timeoutMs: number) => Promise<LeaderResponse>,
-  ) {}
+  constructor(private readonly nodes: KnownNodes) {}
 
   /** Returns the leader if it is among the candidates and responds, or else the healthiest of them. */
   async select(candidates: readonly string[], limitMs = PROBE_INTERVAL_MS): Promise<string> {
@@ -72,6 +73,18 @@ export class NodeMonitor {
     return this.#probes.has(endpoint);
   }
 
+  /** Whether this may be a load balancer's address, and all others that the client knows are out of reach. */
+  isOnlyAddress(endpoint: string): boolean {
+    if (this.#failed.size === 0 || this.#failed.has(endpoint)) return false;
+    return !this.nodes.isMember(endpoint) && this.#haveOthersFailed(endpoint);
+  }
+
+  /** Probes in the background after a failure at this address, if that could reveal a better node or lead to a new connection. */
+  suspect(endpoint: string): void {
+    if (this.isOnlyAddress(endpoint)) this.#refresh(this.nodes.endpoints);
+    else if (this.nodes.canReconnect && !this.nodes.isMember(endpoint)) this.#refresh([endpoint]);
+  }
+
   /** Makes the next selection probe the nodes again. */
   invalidate(): void {
     for (const [endpoint, result] of this.#results) {
@@ -85,15 +98,35 @@ export class NodeMonitor {
     this.#results.set(endpoint, { rank: Rank.unreachable, atMs: systemClock.nowMs(), error });
   }
 
-  /** Resolves with undefined unless the node is silent or has no leader, while another node is healthy. */
-  async troubleOf(endpoint: string, endpoints: readonly string[]): Promise<NodeTrouble | undefined> {
+  /** Resolves with undefined unless the node is silent, is stuck or has no leader, while another node is healthy. */
+  async #troubleOf(endpoint: string): Promise<NodeTrouble | undefined> {
+    const others = this.#othersThan(endpoint);
+    // Finding out that the members behind a load balancer are out of reach takes a second, so it is done once, in advance.
+    if (!this.nodes.isMember(endpoint)) this.#refresh(others.filter((other) => !this.#addresses.has(other)));
     await this.#survey([endpoint], PROBE_INTERVAL_MS);
     // The result may expire while the others are probed.
-    const hasResponded = this.#rank(endpoint) !== Rank.unreachable;
+    const result = this.#recentResult(endpoint);
     if (this.#rank(endpoint) >= Rank.follower) return undefined;
-    const best = await this.select(endpoints);
-    if (this.#rank(endpoint) >= Rank.follower || this.#rank(best) < Rank.follower) return undefined;
-    return hasResponded ? "leaderless" : "silent";
+    // Addresses that stay out of reach must not delay the next check.
+    await this.#survey(others, this.#haveOthersFailed(endpoint) ? LEADER_GRACE_MS : PROBE_INTERVAL_MS);
+    const isUsable = (node: string): boolean => this.#rank(node) >= Rank.follower;
+    if (isUsable(endpoint) || !others.some(isUsable)) return undefined;
+    if (result === undefined || result.rank === Rank.unreachable) return "silent";
+    return result.isStuck === true ? "stuck" : "leaderless";
+  }
+
+  #othersThan(endpoint: string): string[] {
+    return this.nodes.endpoints.filter((other) => other !== endpoint);
+  }
+
+  #haveOthersFailed(endpoint: string): boolean {
+    return this.#othersThan(endpoint).every((other) => this.#failed.has(other));
+  }
+
+  /** Starts a probe of those that have no recent result. */
+  #refresh(endpoints: readonly string[]): void {
+    for (const endpoint of endpoints)
+      if (this.#recentResult(endpoint) === undefined) void this.#probe(endpoint);
   }
 
   #healthiest(candidates: readonly string[]): string {
@@ -101,16 +134,24 @@ export class NodeMonitor {
   }
 
   #rank(endpoint: string): number {
+    return this.#recentResult(endpoint)?.rank ?? Rank.unreachable;
+  }
+
+  #recentResult(endpoint: string): ProbeResult | undefined {
     const result = this.#results.get(endpoint);
     const isRecent = result !== undefined && systemClock.nowMs() - result.atMs < PROBE_INTERVAL_MS;
-    return isRecent ? result.rank : Rank.unreachable;
+    return isRecent ? result : undefined;
   }
 
   /** Probes the nodes, and waits for the leader, but not much longer than the first response takes. */
   async #survey(endpoints: readonly string[], limitMs: number): Promise<void> {
     const known = endpoints.filter((endpoint) => this.#rank(endpoint) !== Rank.unreachable);
+    const graceMs = known.some((endpoint) => this.#rank(endpoint) >= Rank.follower) ? 0 : LEADER_GRACE_MS;
     // A node that has already made an earlier call wait does not delay this one, if there is an alternative.
-    const isLate = (endpoint: string): boolean => known.length > 0 && this.#probes.has(endpoint);
+    const isLate = (endpoint: string): boolean => {
+      const probe = this.#probes.get(endpoint);
+      return known.length > 0 && probe !== undefined && systemClock.nowMs() - probe.startedMs >= graceMs;
+    };
     const probes = endpoints
       .filter((endpoint) => !isLate(endpoint))
       .map(async (endpoint) => {
@@ -129,23 +170,37 @@ export class NodeMonitor {
 
   #probe(endpoint: string): Promise<void> {
     const running = this.#probes.get(endpoint);
-    if (running !== undefined) return running;
+    if (running !== undefined) return running.ended;
     this.#results.delete(endpoint);
     const probe: Promise<void> = this.#ask(endpoint).then((result) => {
-      if (this.#probes.get(endpoint) !== probe) return;
+      if (this.#probes.get(endpoint)?.ended !== probe) return;
       this.#probes.delete(endpoint);
       this.#results.set(endpoint, { ...result, atMs: systemClock.nowMs() });
+      if (result.rank === Rank.unreachable) this.#failed.add(endpoint);
+      else this.#failed.delete(endpoint);
     });
-    this.#probes.set(endpoint, probe);
+    this.#probes.set(endpoint, { ended: probe, startedMs: systemClock.nowMs() });
+    return probe;
+  }
+
+  #addressProbe(endpoint: string): AddressProbe {
+    const probe =
+      this.#addresses.get(endpoint) ??
+      new AddressProbe(endpoint, this.nodes, this.attempts, {
+        anyResponds: () => this.#othersThan(endpoint).some((other) => this.#rank(other) !== Rank.unreachable),
+        allHaveFailed: () => this.#haveOthersFailed(endpoint),
+        probe: () => this.#refresh(this.#othersThan(endpoint)),
+      });
+    this.#addresses.set(endpoint, probe);
     return probe;
   }
 
   async #ask(endpoint: string): Promise<Omit<ProbeResult, "atMs">> {
     try {
-      const { isLeader, leaderId, leaderAddress } = await this.askForLeader(endpoint, PROBE_TIMEOUT_MS);
+      const response = await this.#addressProbe(endpoint).run();
+      if (!isHealthy(response)) return { rank: Rank.leaderless, isStuck: response.stuck };
       // Nodes of older versions do not set `isLeader`.
-      if (isLeader || leaderAddress === endpoint) return { rank: Rank.leader };
-      return { rank: leaderId === 0n ? Rank.leaderless : Rank.follower };
+      return { rank: response.isLeader || response.leaderAddress === endpoint ? Rank.leader : Rank.follower };
     } catch (error) {
       // A node that refuses the probe is alive, and may accept the call.
       const isAlive = isResponse(error) && !NO_REPLICA.has(errorDetail(error)?.reason);

@@ -4,7 +4,9 @@
 import type { Cancel } from "../../util/clock.js";
 import { Bag } from "../../util/ring-map.js";
 import { systemClock } from "../../util/system-clock.js";
-import type { NodeTrouble } from "./node-monitor.js";
+
+/** Why another node would serve a call better. */
+export type NodeTrouble = "silent" | "leaderless" | "stuck";
 
 const CHECK_INTERVAL_MS = 1_000;
 /** An attempt is told of its node's trouble after this many consecutive checks have found it. */
@@ -12,6 +14,7 @@ const MAX_FAILED_CHECKS = 2;
 
 interface WatchedAttempt {
   readonly onTrouble: ((trouble: NodeTrouble) => void) | undefined;
+  readonly isStream: boolean;
   failedChecks: number;
 }
 
@@ -26,13 +29,22 @@ export class NodeWatch {
   constructor(private readonly troubleOf: (endpoint: string) => Promise<NodeTrouble | undefined>) {}
 
   /** Watches a node until the returned function is called. `onTrouble` is called after each check while the trouble lasts. */
-  watch(endpoint: string, onTrouble?: (trouble: NodeTrouble) => void): Cancel {
+  watch(endpoint: string, onTrouble?: (trouble: NodeTrouble) => void, isStream = false): Cancel {
     const node = this.#nodes.get(endpoint) ?? this.#start(endpoint);
-    const remove = node.attempts.add({ onTrouble, failedChecks: 0 });
+    const remove = node.attempts.add({ onTrouble, isStream, failedChecks: 0 });
     return () => {
       if (!remove() || node.attempts.size > 0) return;
       node.cancelCheck();
       this.#nodes.delete(endpoint);
+    };
+  }
+
+  /** Returns a function that reports the trouble to the attempts that are in flight now, unless they have ended by then. */
+  prepareMove(endpoint: string, trouble: NodeTrouble, includesStreams: boolean): () => void {
+    const inFlight = (): WatchedAttempt[] => this.#nodes.get(endpoint)?.attempts.values() ?? [];
+    const affected = new WeakSet(inFlight().filter(({ isStream }) => includesStreams || !isStream));
+    return () => {
+      for (const attempt of inFlight()) if (affected.has(attempt)) attempt.onTrouble?.(trouble);
     };
   }
 
@@ -43,7 +55,9 @@ export class NodeWatch {
       node.cancelCheck = systemClock.after(CHECK_INTERVAL_MS, check);
       for (const attempt of node.attempts.values()) {
         attempt.failedChecks = trouble === undefined ? 0 : attempt.failedChecks + 1;
-        if (trouble !== undefined && attempt.failedChecks >= MAX_FAILED_CHECKS) attempt.onTrouble?.(trouble);
+        // A stuck node has waited before it says so. Only a stream loses something by moving at once.
+        const neededChecks = trouble === "stuck" && !attempt.isStream ? 1 : MAX_FAILED_CHECKS;
+        if (trouble !== undefined && attempt.failedChecks >= neededChecks) attempt.onTrouble?.(trouble);
       }
     };
     const node: WatchedNode = {

@@ -10,16 +10,17 @@ import type { Cancel } from "../../util/clock.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { PooledSignal } from "../../util/pooled-signal.js";
 import { onAbortOf } from "../../util/shared-signal.js";
-import type { NodeTrouble } from "./node-monitor.js";
+import type { NodeTrouble } from "./node-watch.js";
 
 const MAX_SILENT_ATTEMPTS = 2;
 
 const PROBLEMS: Readonly<Record<NodeTrouble, string>> = {
   silent: "does not respond: it is frozen, cut off, or busy with a slow query or handler",
   leaderless: "has lost its leader",
+  stuck: "is stuck: it makes no progress",
 };
 
-/** The error that makes the retry loop move on from a silent or leaderless node. */
+/** The error that makes the retry loop move on from a node in trouble. */
 export function troubleError(endpoint: string, trouble: NodeTrouble): ConnectError {
   return new ConnectError(`${endpoint} ${PROBLEMS[trouble]}`, Code.Unavailable);
 }

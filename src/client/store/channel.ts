@@ -12,6 +12,8 @@ import type { Transport, UnaryResponse } from "@connectrpc/connect";
 import { KvService, ReadConsistency } from "../../gen/service_pb.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { clientDialer } from "../client-dialer.js";
+import { NodeMonitor } from "../cluster/node-monitor.js";
+import { troubleError } from "../cluster/unary-attempts.js";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "../endpoints.js";
 import { clientError, failureOf, PlacementError } from "../error.js";
 import { type CallLimits, type CallPlan, Failover } from "../failover.js";
@@ -38,6 +40,7 @@ type StoreResponse = Message & { readonly revision: bigint };
 
 export class ClientChannel {
   readonly nodes: KnownNodes;
+  readonly monitor: NodeMonitor;
   readonly failover: Failover;
   readonly openingWatches = new OpeningWatches();
   readonly #retryUnknown: boolean;
@@ -63,7 +66,8 @@ export class ClientChannel {
       clusterId,
       onSwitch: warnOfSwitch,
     });
-    this.failover = new Failover(this.nodes, deadlineMs);
+    this.monitor = new NodeMonitor(this.nodes);
+    this.failover = new Failover(this.nodes, this.monitor, deadlineMs);
     this.#retryUnknown = options.retryUnknown ?? true;
   }
 
@@ -166,9 +170,24 @@ export class ClientChannel {
     request: MessageInitShape<I>,
     limits: CallLimits | undefined,
   ): Promise<UnaryResponse<I, O>> {
-    return this.failover.run(plan, limits, (transport, { signal, timeoutMs, headers }) =>
-      transport.unary(method, signal, timeoutMs, headers, request),
-    );
+    const mayMove = (!plan.changes || plan.retryUnknown) && plan.endpoint === undefined;
+    return this.failover.run(plan, limits, (transport, { signal, timeoutMs, headers }, endpoint) => {
+      const response = transport.unary(method, signal, timeoutMs, headers, request);
+      return mayMove ? this.#unlessInTrouble(endpoint, response) : response;
+    });
+  }
+
+  /** Fails an attempt early if another node is better. A silent node may only be busy, so it is left to the attempt's timeout. */
+  #unlessInTrouble<T>(endpoint: string, response: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const stop = this.monitor.attempts.watch(endpoint, (trouble) => {
+        if (trouble === "silent") return;
+        stop();
+        reject(troubleError(endpoint, trouble));
+      });
+      response.then(stop, stop);
+      response.then(resolve, reject);
+    });
   }
 
   /** @param signal the caller's signal, which `open` listens to */

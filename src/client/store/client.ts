@@ -247,8 +247,8 @@ export class PlacementClient implements AsyncDisposable {
    * @throws PlacementError `compacted` if the changes since `fromRevision` are no longer kept.
    */
   watch(keys: KeySelection, options: WatchClientOptions = {}): AsyncGenerator<WatchUpdate> {
-    const { nodes, openingWatches: opening } = this.#channel;
-    const context = { nodes, opening, space: this.#space };
+    const { nodes, monitor, openingWatches: opening } = this.#channel;
+    const context = { nodes, probes: monitor, opening, space: this.#space };
     return cancellable(options.signal, ({ signal }) => watchKeys(context, keys, options, signal));
   }
 

@@ -17,6 +17,7 @@ import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { systemClock } from "../../util/system-clock.js";
 import { type AttemptFailure, failureOf, PlacementError } from "../error.js";
+import type { BalancerProbes } from "../failover.js";
 import { DISPLACED, OTHER_HISTORY } from "../known-cluster.js";
 import type { KnownNodes } from "../known-nodes.js";
 import type { KeySelection, KeySpace } from "./key-space.js";
@@ -60,6 +61,7 @@ export interface WatchUpdate {
 
 export interface WatchContext {
   readonly nodes: KnownNodes;
+  readonly probes: BalancerProbes;
   readonly opening: OpeningWatches;
   readonly space: KeySpace;
 }
@@ -92,7 +94,7 @@ export async function* watchKeys(
   options: Omit<WatchClientOptions, "signal">,
   signal: AbortSignal,
 ): AsyncGenerator<WatchUpdate> {
-  const { nodes, opening } = context;
+  const { nodes, probes, opening } = context;
   const range = context.space.range(keys);
   const position = new WatchPosition(nodes, options.fromRevision ?? 0n);
   let at = Math.floor(nodes.random() * nodes.endpoints.length);
@@ -147,6 +149,7 @@ export async function* watchKeys(
     }
     if (isOver()) return;
     at += 1;
+    probes.suspect(endpoint);
     nodes.noteFailure(failure.reason);
     position.requireCluster(failure);
     failures.add(failure, endpoints);

@@ -100,6 +100,14 @@ export class Http2Dialer implements PeerDialer {
     return transport;
   }
 
+  /** Makes later calls to this address use new connections. Those in flight finish on the old ones. */
+  reconnect(address: string): void {
+    const dialled = this.#dialled.get(address);
+    dialled?.streams.drain();
+    dialled?.uploads.drain();
+    dialled?.exchange.close();
+  }
+
   /** Returns call metrics by address and RPC. They are dropped with their sessions, so their number is bounded. */
   metrics(): readonly DialledRpcView[] {
     return [...this.#dialled].flatMap(([address, { rpcs }]) =>

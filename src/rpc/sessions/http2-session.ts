@@ -5,7 +5,7 @@
 // | --- | --- | --- | --- |
 // | `idle` | no session | dials, then waits | connecting |
 // | `connecting` | the name is looked up, then the TCP, TLS and HTTP/2 handshakes run, each part with a deadline | waits for the outcome | ready, backingOff, idle (reset) |
-// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset, moved, calls keep failing), backingOff |
+// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset, drained, moved, calls keep failing), backingOff |
 // | `backingOff` | the last session failed; the wait doubles each time, with jitter | fails at once with that failure; dials when the wait is over | connecting, idle (reset) |
 // | `closed` | `close` was called | fails | – |
 //
@@ -106,11 +106,15 @@ const IDLE: Idle = { kind: "idle" };
 const CLOSED: Closed = { kind: "closed" };
 // A session may close between two calls; more than a few in a row mean that the peer closes every connection.
 const MAX_DIALS_PER_CALL = 3;
+/** If a link has been fast, an overdue handshake suggests a frozen node. A load balancer may pass the next connection to another. */
+const QUICK_REDIALS = 3;
 
 export class Http2Session {
   readonly authority: string;
   #state: State = IDLE;
   #failuresInARow = 0;
+  /** How many overdue handshakes are still given up at once, before one gets the time for a slow link. */
+  #quickRedials = 0;
   readonly #options: Http2SessionOptions;
   /** The host name, once it has been looked up. An IP address never is. */
   #name: string | undefined;
@@ -247,6 +251,11 @@ export class Http2Session {
     if (state.kind === "connecting" || state.kind === "ready") destroySoon(state.session, reason);
   }
 
+  /** Makes the next call connect again, and closes the current session once its streams have ended. */
+  drain(): void {
+    if (this.#state.kind === "ready") this.#retire(this.#state, IDLE);
+  }
+
   /** Lets the next call connect, even if an attempt has just failed. */
   endBackoff(): void {
     if (this.#state.kind === "backingOff") this.#enter(IDLE);
@@ -308,6 +317,7 @@ export class Http2Session {
   #dial(): Connecting {
     const { limits, tls } = this.#options;
     let isResolving = false;
+    let isOverdue = false;
     const lookup: LookupFunction = (name, { all }, done) => {
       this.#name = name;
       this.#proofAtDial = sharedResolver.proofOf(name);
@@ -336,8 +346,10 @@ export class Http2Session {
       (isFinal) => {
         const problem = `${this.authority} did not complete an HTTP/2 connection within ${limits.connectTimeoutMs} ms`;
         const error = new TransportError("frozen", problem);
-        if (isFinal) this.#lost(session, error);
+        isOverdue = true;
+        if (isFinal || this.#quickRedials > 0) this.#lost(session, error);
         else connecting.settle(error);
+        this.#quickRedials = Math.max(0, this.#quickRedials - 1);
       },
     );
     for (const step of ["connect", "secureConnect"]) session.socket.once(step, () => timer.progressed());
@@ -349,7 +361,10 @@ export class Http2Session {
       if (!session.destroyed) session.setLocalWindowSize(limits.sessionWindowBytes);
     });
     // The first SETTINGS frame, not the TCP handshake, proves that the process is alive.
-    session.once("remoteSettings", () => this.#established(session));
+    session.once("remoteSettings", () => {
+      if (!isOverdue) this.#quickRedials = QUICK_REDIALS;
+      this.#established(session);
+    });
     session.on("goaway", () => {
       if (this.#current() !== session || this.#state.kind !== "ready") return;
       this.#enter(IDLE);

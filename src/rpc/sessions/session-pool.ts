@@ -41,6 +41,10 @@ export class SessionPool {
     for (const { session } of this.#pooled) session.notifyResponseByteRead(stream);
   }
 
+  drain(): void {
+    for (const { session } of this.#pooled) session.drain();
+  }
+
   async close(): Promise<void> {
     await Promise.all(this.#pooled.map(({ session }) => session.close()));
   }
