@@ -113,6 +113,26 @@ describe("a session that allows for a slow link", () => {
     expect([await session.maxStreams(), wire.accepted()]).toEqual([100, 1]);
   });
 
+  it("redials at once if the link has been fast, but allows for a slow one after three attempts", async () => {
+    const wire = await wireTo((await scriptedServer()).port);
+    onTestFinished(() => wire.close());
+    const { clock, session } = sessionWithManualClock(wire.port, { slowLinkMs });
+    await session.maxStreams();
+    session.reset(RESTARTED);
+    wire.freeze();
+    const states: string[] = [];
+    for (const connections of [2, 3, 4, 5]) {
+      session.endBackoff();
+      const failure = failureOf(session.maxStreams());
+      await expectSoon(clock, () => wire.accepted()).toBe(connections);
+      await new Promise((resolve) => setImmediate(resolve));
+      await clock.advance(LIMITS.connectTimeoutMs);
+      await failure;
+      states.push(session.state);
+    }
+    expect(states).toEqual(["backingOff", "backingOff", "backingOff", "connecting"]);
+  });
+
   it("gives the connection up at its own limit", async () => {
     const { clock, session } = await overdue();
     await clock.advance(slowLinkMs - LIMITS.connectTimeoutMs - 1);
