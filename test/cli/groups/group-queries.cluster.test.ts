@@ -58,6 +58,18 @@ async function jsonOf(...args: readonly string[]) {
   return { status, notes, said: lines.map((line): unknown => JSON.parse(line)) };
 }
 
+test("doctor asks the peers that its endpoint hears but cannot reach", async () => {
+  const own = { ...processOf(1n), metrics: { ...processOf(1n).metrics, oneWayPeers: [2n] } };
+  hosts({
+    "h:1": {
+      processes: () => ({ id: 1n, processes: [own, { id: 2n, address: "h:2", problem: "timeout" }] }),
+    },
+    "h:2": { processes: () => ({ id: 2n, processes: [own, processOf(2n), processOf(3n)] }) },
+  });
+  const { lines } = await runInProcess("doctor", "-e", "h:1");
+  expect(lines.join("\n")).toMatch(/all 3 nodes respond.*node 1: it hears from node 2, but cannot reach it/s);
+});
+
 test("reads all pages and requests no group twice", async () => {
   const asked = hosts({ "h:1": {} });
   const { said } = await jsonOf("status", "-e", "h:1");

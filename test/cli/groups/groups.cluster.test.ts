@@ -99,6 +99,11 @@ describe("doctor with many groups", () => {
   test.each<[string, Facts, readonly string[]]>([
     ["reports nothing when all groups are healthy", {}, []],
     [
+      "names a stuck node once for all its groups",
+      { member: (_, node) => (node === 2n ? { stuck: "why" } : {}) },
+      ["problem stuck groups 1, 2, 3 and 27 more: node 2 is stuck: why"],
+    ],
+    [
       "merges a thousand failures with the same cause, ignoring folder names",
       {
         groups: 1_000,

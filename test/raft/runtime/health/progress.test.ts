@@ -2,6 +2,7 @@
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
+import { VIEW_PROGRESS_MS } from "../../../../src/protocol/views/view-stream.js";
 import type { Cancel } from "../../../../src/raft/runtime/ports.js";
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";
 import { ELECTION_MS, type Group, type Station, TICK_MS } from "../../../support/node-harness.js";
@@ -184,6 +185,17 @@ test("probes share one round per election timeout, and do not count as reads", a
   const { group, follower } = await settledGroup();
   await probeFor(group, 3 * ELECTION_MS);
   expect(follower.node.metrics.counters).toMatchObject({ readRounds: 3, readsServed: 0 });
+  await group.stop();
+});
+
+test("streams add no round to those that their views cause", async () => {
+  const { group, follower } = await settledGroup();
+  follower.node.watchProgress(ignore);
+  for (let read = 0; read < 3; read += 1) {
+    await group.settled(follower.node.readIndex());
+    await group.clock.advance(VIEW_PROGRESS_MS);
+  }
+  expect(follower.node.metrics.counters.readRounds).toBe(3);
   await group.stop();
 });
 
