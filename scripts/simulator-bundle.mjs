@@ -32,6 +32,7 @@ const SIMULATED = [
   ["src/admin/backup/", "src/raft/storage/snapshots/snapshot-files.ts", "disk/snapshots.ts"],
   ["src/store/kv/", "src/store/kv/disk/kv-store.ts", "disk/kv-store.ts"],
   ["src/client/", "src/util/system-clock.ts", "client/environment.ts"],
+  ["src/protocol/leases/", "src/util/system-clock.ts", "client/environment.ts"],
   ["src/client/", "node:crypto", "client/environment.ts"],
   ["src/store/kv/", "src/raft/storage/storage-files.ts", "disk/files.ts"],
   ["src/store/kv/", "node:fs/promises", "disk/files.ts"],
@@ -75,7 +76,7 @@ function inProject(path) {
 }
 
 /** The product's client has no injectable clock, and uses these globals. */
-const CLIENT = "src/client/";
+const CLIENT_FOLDERS = ["src/client/", "src/protocol/leases/"];
 const CLIENT_GLOBALS = `import { clearTimeout, Date, performance, setTimeout } from ${JSON.stringify(
   join(root, "test", "programs", "simulation", "client", "environment.ts"),
 )};`;
@@ -88,7 +89,8 @@ function changedFiles(replaced) {
       building.onLoad({ filter: /\.ts$/ }, ({ path }) => {
         const name = inProject(path);
         const contents = name === replaced?.path ? replaced.contents : undefined;
-        if (!name.startsWith(CLIENT)) return contents && { contents, loader: "ts" };
+        const isClient = CLIENT_FOLDERS.some((folder) => name.startsWith(folder));
+        if (!isClient) return contents && { contents, loader: "ts" };
         return { contents: `${CLIENT_GLOBALS} ${contents ?? readFileSync(path, "utf8")}`, loader: "ts" };
       });
     },
