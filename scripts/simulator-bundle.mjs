@@ -29,6 +29,7 @@ const SIMULATED = [
   ["src/raft/storage/log/compaction/log-rewrite.ts", "node:timers/promises", "history-clock.ts"],
   ["src/raft/storage/space-guard.ts", "node:fs/promises", "disk/files.ts"],
   ["src/machine/views/", "src/machine/views/view-limits.ts", "database/views/limits.ts"],
+  ["src/testing/cluster/", "src/testing/cluster/test-leases.ts", "database/leases/sources.ts"],
   ["src/admin/backup/", "src/raft/storage/snapshots/snapshot-files.ts", "disk/snapshots.ts"],
   ["src/store/kv/", "src/store/kv/disk/kv-store.ts", "disk/kv-store.ts"],
   ["src/client/", "src/util/system-clock.ts", "client/environment.ts"],

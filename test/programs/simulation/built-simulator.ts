@@ -4,12 +4,13 @@ import { rmSync } from "node:fs";
 import { pathToFileURL } from "node:url";
 import { afterAll, beforeAll, expect } from "vitest";
 import { bundleSimulator } from "../../../scripts/simulator-bundle.mjs";
-import type { main, simulateDatabase } from "./main.js";
+import type { main, simulateDatabase, simulateLeases } from "./main.js";
 import type { Outcome, simulate } from "./simulation.js";
 
 export interface Simulator {
   readonly simulate: typeof simulate;
   readonly simulateDatabase: typeof simulateDatabase;
+  readonly simulateLeases: typeof simulateLeases;
   readonly main: typeof main;
 }
 

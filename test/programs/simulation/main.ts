@@ -6,6 +6,8 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { messageOf } from "../../../src/util/thrown.js";
 import { type CoreInput, recordCoreInputs } from "./core-inputs.js";
+import { LEASE_MUTANTS } from "./database/leases/mutants.js";
+import { LEASES_THEME, simulateLeases } from "./database/leases/simulation.js";
 import { DATABASE_MUTANTS } from "./database/mutants.js";
 import { DATABASE_THEME, simulateDatabase, VIEWS_THEME } from "./database/simulation.js";
 import { VIEW_MUTANTS } from "./database/views/mutants.js";
@@ -16,10 +18,16 @@ import { PODS_THEME, simulatePods } from "./pods/simulation.js";
 import { type Outcome, simulate } from "./simulation.js";
 import { THEME_NAMES } from "./swarm.js";
 
-export { simulate, simulateDatabase };
-export const MUTANTS = [...STORE_MUTANTS, ...DATABASE_MUTANTS, ...VIEW_MUTANTS, ...PODS_MUTANTS];
+export { simulate, simulateDatabase, simulateLeases };
+export const MUTANTS = [
+  ...STORE_MUTANTS,
+  ...DATABASE_MUTANTS,
+  ...VIEW_MUTANTS,
+  ...LEASE_MUTANTS,
+  ...PODS_MUTANTS,
+];
 
-const THEMES = [...THEME_NAMES, DATABASE_THEME, VIEWS_THEME, PODS_THEME];
+const THEMES = [...THEME_NAMES, DATABASE_THEME, VIEWS_THEME, LEASES_THEME, PODS_THEME];
 
 const USAGE = `usage: npm run simulate -- [--seed N | --seeds N [--from N] | --minutes N [--from N]] [--mutants [NAME]] [--theme NAME] [--tail LINES] [--quiet] [--first]`;
 
@@ -124,9 +132,9 @@ type Run = Pick<Outcome, "simulatedMs" | "outcomes"> & {
   readonly lines: readonly string[];
 };
 
-/** Without a theme, a seed runs the key-value store, a database without and with views, and pods that manage their own members. */
+/** Without a theme, a seed runs the key-value store, a database, its views, its leases, and pods that manage their own members. */
 async function* runsOf(seed: number, tail: number, theme: string | undefined): AsyncGenerator<Run> {
-  if (theme !== DATABASE_THEME && theme !== VIEWS_THEME && theme !== PODS_THEME) {
+  if (theme !== DATABASE_THEME && theme !== VIEWS_THEME && theme !== LEASES_THEME && theme !== PODS_THEME) {
     const outcome = await simulate(seed, tail, theme);
     const lines = [lineOf(outcome)];
     if (outcome.violation !== undefined) lines.push(storyOf(outcome, theme));
@@ -135,6 +143,7 @@ async function* runsOf(seed: number, tail: number, theme: string | undefined): A
   }
   if (theme === undefined || theme === DATABASE_THEME) yield await simulateDatabase(seed, tail);
   if (theme === undefined || theme === VIEWS_THEME) yield await simulateDatabase(seed, tail, VIEWS_THEME);
+  if (theme === undefined || theme === LEASES_THEME) yield await simulateLeases(seed, tail);
   if (theme === undefined || theme === PODS_THEME) yield await simulatePods(seed, tail);
 }
 

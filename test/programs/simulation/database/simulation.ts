@@ -42,16 +42,28 @@ export async function simulateDatabase(
   const world = new ObservedWorld(seed);
   const history = new History();
   const viewers = theme === VIEWS_THEME ? new Viewers(world, history) : undefined;
-  const violation = await run(world, history, viewers).then(
+  const violation = await violationOf(run(world, history, viewers));
+  countEndings(world, history);
+  const summary = `${viewers ? "views, " : ""}${history.operations.length} operations and ${history.runs.length} runs of handlers`;
+  return outcomeOf(world, violation, { theme, tailLines, summary });
+}
+
+export function violationOf(running: Promise<void>): Promise<Violated | undefined> {
+  return running.then(
     () => undefined,
     (error: unknown) =>
       error instanceof Violated ? error : new Violated("the cluster works", messageOf(error)),
   );
-  countEndings(world, history);
+}
+
+export function outcomeOf(
+  world: ObservedWorld,
+  violation: Violated | undefined,
+  { theme, tailLines, summary }: { theme: string; tailLines: number; summary: string },
+): DatabaseOutcome {
+  const { seed } = world;
   const traceHash = world.trace.digest();
-  const line =
-    `seed ${seed}: ${violation === undefined ? "ok" : "FAILED"}, hash ${traceHash}, ` +
-    `a database with ${viewers ? "views, " : ""}${history.operations.length} operations and ${history.runs.length} runs of handlers`;
+  const line = `seed ${seed}: ${violation === undefined ? "ok" : "FAILED"}, hash ${traceHash}, a database with ${summary}`;
   const story = violation && [
     ...world.trace.tail(tailLines),
     `violated: ${violation.invariant}: ${violation.message}`,
@@ -106,9 +118,9 @@ async function run(world: ObservedWorld, history: History, viewers: Viewers | un
 }
 
 /** Each client repeats its step until every fault has occurred once. */
-async function runUnderFaults(
+export async function runUnderFaults(
   cluster: TestCluster<TestNode>,
-  faults: Faults,
+  faults: Pick<Faults, "lanes" | "run">,
   steps: readonly (() => Promise<void>)[],
 ): Promise<void> {
   let isOver = false;
