@@ -203,6 +203,22 @@ describe("a countdown", () => {
     expect(await follower.leases.workers.renew("w1", epoch)).toBe(TTL_MS);
   });
 
+  test("does not count an outage that begins between the confirmations of two renewals", async () => {
+    const { cluster, leader, epoch, wait } = await start({ raft: { electionTick: 400 } });
+    await wait(500);
+    cluster.network.latencyMs = () => 100;
+    const first = leader.leases.workers.renew("w1", epoch);
+    await wait(100);
+    const second = leader.leases.workers.renew("w1", epoch, { deadlineMs: 3 * TTL_MS });
+    await first;
+    cluster.partition([leader.id]);
+    await wait(2 * TTL_MS);
+    cluster.heal();
+    await wait(1_000);
+    expect(await leader.leases.workers.renew("w1", epoch)).toBe(TTL_MS);
+    await second;
+  });
+
   test("causes no more work once its row is gone", async () => {
     const { leader, wait } = await start();
     await leader.commands.revoke("w1");

@@ -10,7 +10,7 @@ import { GRACE_MS, TICK_MS } from "./lease-clock.js";
 
 export class Confirmations {
   #askedMs = Number.NEGATIVE_INFINITY;
-  /** When the first round since the last successful one began. */
+  /** Since when this node has waited for a majority without a response. */
   #waitingSinceMs: number | undefined;
   #inFlight = 0;
   /** The shared round that has not begun yet. */
@@ -40,7 +40,8 @@ export class Confirmations {
     // A round is retried with the next leader, whose confirmation says nothing about this term.
     if (!this.node.isLeader || this.node.term !== this.term)
       throw new RaftNodeError("notLeader", "leadership changed during the renewal");
-    this.#waitingSinceMs = undefined;
+    // No probe begins while a later round is in flight, so that round must show an outage.
+    this.#waitingSinceMs = this.#inFlight > 0 ? this.clock.nowMs() : undefined;
   }
 
   /** Like `confirm`, for renewals that can wait. However many there are, they cause one round in a tick. */
