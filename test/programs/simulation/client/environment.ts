@@ -35,6 +35,8 @@ export const systemClock: Pick<Clock, "nowMs" | "after"> = {
   },
 };
 
+export { systemClock as backgroundClock };
+
 /** Returns a counter, because callers only need unique values. */
 export function randomBytes(size: number): Buffer {
   drawn += 1;
