@@ -26,6 +26,7 @@ interface OtherAddresses {
 }
 
 export class AddressProbe {
+  /** It lengthens the pauses, so that a slow link gets no extra probes. */
   #roundTripMs = 0;
   #leaderlessSinceMs: number | undefined;
   #nextReconnectMs = Number.NEGATIVE_INFINITY;
@@ -91,7 +92,7 @@ export class AddressProbe {
         ending.abort();
       };
       const respond = (response: LeaderResponse): void => {
-        this.#roundTripMs = backgroundClock.nowMs() - startedMs;
+        this.#roundTripMs = Math.min(backgroundClock.nowMs() - startedMs, EXTRA_PROBES.longestMs);
         resolve(response);
       };
       scheduleExtra(0);
