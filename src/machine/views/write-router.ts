@@ -34,7 +34,7 @@ interface Order {
 }
 
 /** The memory of a change, apart from its row and its positions. */
-const CHANGE_BYTES = 192;
+const CHANGE_BYTES = 96;
 const SPAN_BYTES = 48;
 /** A span continues past this many changes of other ranges. Without that, interleaved writes would cost a span for each range. */
 const MAX_GAP = 16;
