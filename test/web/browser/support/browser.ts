@@ -19,6 +19,10 @@ const path = process.env["CHROMIUM"] ?? PLACES.find((place) => existsSync(place)
 /** The condition to pass to `test.runIf`. */
 export const hasBrowser = path !== undefined;
 
+/** The headless shell has no back/forward cache. */
+const fullPath = path?.replace(/-headless-shell$/, "") ?? "";
+export const hasFullBrowser = existsSync(fullPath);
+
 const PHONE = { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true };
 const DEADLINE_MS = 60_000;
 
@@ -27,15 +31,20 @@ export interface PageOptions extends BrowserContextOptions {
 }
 
 /** Launches one browser per test file. Returns a function that opens a page in a new session. */
-export function useBrowser(): (url: string, options?: PageOptions) => Promise<Page> {
+export function useBrowser({
+  hasPageCache = false,
+} = {}): (url: string, options?: PageOptions) => Promise<Page> {
   let browser: Browser | undefined;
   beforeAll(async () => {
     if (path === undefined) {
       console.warn("no Chromium is installed: browser tests are skipped (set CHROMIUM to a browser's path)");
       return;
     }
+    // Playwright turns the back/forward cache off.
+    const ignoreDefaultArgs = hasPageCache ? ["--disable-back-forward-cache"] : [];
+    const executablePath = hasPageCache ? fullPath : path;
     // The sandbox needs privileges that containers lack, and only our own pages are loaded.
-    browser = await chromium.launch({ executablePath: path, args: ["--no-sandbox"] });
+    browser = await chromium.launch({ executablePath, ignoreDefaultArgs, args: ["--no-sandbox"] });
   });
   afterAll(() => browser?.close());
   return async (url, { phone = false, ...options } = {}) => {
