@@ -62,6 +62,7 @@ export class BenchProcess<Calls extends CallMap> {
   private constructor(
     readonly id: number,
     readonly address: string,
+    readonly settings: ProcessSettings,
     process: ChildProcess,
   ) {
     this.#process = process;
@@ -92,7 +93,7 @@ export class BenchProcess<Calls extends CallMap> {
       child.once("exit", (code) => reject(new Error(`node ${settings.id} ended with ${code}`)));
       child.once("error", reject);
     });
-    return new BenchProcess<Calls>(settings.id, `127.0.0.1:${settings.port}`, child);
+    return new BenchProcess<Calls>(settings.id, `127.0.0.1:${settings.port}`, settings, child);
   }
 
   get pid(): number | undefined {

@@ -7,6 +7,7 @@ import { etcdImport } from "./etcd-import.js";
 import { failover } from "./failover.js";
 import { groups } from "./groups.js";
 import { imports } from "./imports.js";
+import { leases } from "./leases.js";
 import { node } from "./node.js";
 import { overload } from "./overload.js";
 import { placement } from "./placement.js";
@@ -24,6 +25,9 @@ import { zones } from "./zones.js";
 export { runFailoverProcess } from "./failover/child.js";
 export { runGroupHost } from "./groups/child.js";
 export { runTypedGroupHost } from "./groups/typed-child.js";
+export { runLeaseHolders } from "./leases/holders.js";
+export { runLeasesNode } from "./leases/node.js";
+export { runLeaseWorkers } from "./leases/workers.js";
 export { runBenchNode } from "./node/child.js";
 export { runEchoServer } from "./node/yardsticks.js";
 export { runOverloadNode } from "./overload/child.js";
@@ -49,6 +53,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   service,
   tables,
   views,
+  leases,
   overload,
   groups,
   resize,

@@ -45,3 +45,11 @@ export function median(values: readonly number[]): number {
   const middle = (sorted.length - 1) / 2;
   return ((sorted[Math.floor(middle)] ?? Number.NaN) + (sorted[Math.ceil(middle)] ?? Number.NaN)) / 2;
 }
+
+/** Declares a list option that selects from these names by their positions, and by default all. */
+export function byPosition(names: readonly string[]): { text: string; default: number[] } {
+  return {
+    text: names.map((name, at) => `${at + 1}: ${name}`).join(", "),
+    default: names.map((_, at) => at + 1),
+  };
+}

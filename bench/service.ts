@@ -1,7 +1,7 @@
 // Measures a placement center that embeds a node: its calls beside the same service on etcd and PostgreSQL, and what a large state does to it.
 
 import { spawnSync } from "node:child_process";
-import type { Benchmark } from "./report.js";
+import { type Benchmark, byPosition } from "./report.js";
 import { compareCalls } from "./service/calls.js";
 import { measureExample } from "./service/example.js";
 import { measureLargeState, measureScan, STEPS } from "./service/large-state.js";
@@ -81,11 +81,4 @@ function findPeers(note: (text: string) => void): Peer[] {
     }
   }
   return peers;
-}
-
-function byPosition(names: readonly string[]): { text: string; default: number[] } {
-  return {
-    text: names.map((name, at) => `${at + 1}: ${name}`).join(", "),
-    default: names.map((_, at) => at + 1),
-  };
 }

@@ -1,13 +1,13 @@
 // A process with an embedded node, whose only command computes for as long as its caller asks.
 
 import { z } from "zod";
-import { defineMachine, embedRaftNode, RaftNodeError } from "../../src/index.js";
+import { defineMachine, embedRaftNode } from "../../src/index.js";
 import { ownSettings, serveCalls } from "../bench-process.js";
 import { type NodeSettings, PATIENT } from "../service/processes.js";
 import {
   capacityOf,
-  type Outcome,
   type Overload,
+  outcomeOf,
   overloadWith,
   queryDuring,
   type Send,
@@ -37,14 +37,6 @@ const machine = defineMachine({
   },
   queries: { count: ({ count }) => count },
 });
-
-function outcomeOf(call: Promise<unknown>): Promise<Outcome> {
-  return call.then(
-    () => "ok",
-    (error: unknown) =>
-      error instanceof RaftNodeError && error.outcome === "notApplied" ? "refused" : "unknown",
-  );
-}
 
 export async function runOverloadNode(): Promise<void> {
   const { commands, queries, node } = await embedRaftNode({ ...ownSettings<NodeSettings>().node, machine });

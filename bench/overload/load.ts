@@ -1,6 +1,7 @@
 // Generates load. Waiting callers find the capacity; callers that send at a fixed rate, and do not wait, can exceed it.
 
 import { setTimeout as sleep } from "node:timers/promises";
+import { RaftNodeError } from "../../src/index.js";
 import { median } from "../report.js";
 
 export const DEADLINE_MS = 2_000;
@@ -37,6 +38,14 @@ export interface WriteFigures {
   readonly after: Tally;
 }
 
+export function outcomeOf(call: Promise<unknown>): Promise<Outcome> {
+  return call.then(
+    () => "ok",
+    (error: unknown) =>
+      error instanceof RaftNodeError && error.outcome === "notApplied" ? "refused" : "unknown",
+  );
+}
+
 /** Returns the calls per second that these callers complete, after a run that warms up the compiler. */
 export async function capacityOf(send: Send, callers: number): Promise<number> {
   const measure = async (): Promise<number> => {
@@ -66,7 +75,12 @@ export function queryDuring(send: Send, { countedMs }: Overload): Promise<Tally>
 }
 
 /** Counts the calls that end within `countedMs` after `skippedMs`. */
-async function offer(send: Send, perSecond: number, skippedMs: number, countedMs: number): Promise<Tally> {
+export async function offer(
+  send: Send,
+  perSecond: number,
+  skippedMs: number,
+  countedMs: number,
+): Promise<Tally> {
   const counts = { ok: 0, refused: 0, unknown: 0 };
   const latencies: number[] = [];
   const startedMs = performance.now();

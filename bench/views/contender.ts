@@ -2,12 +2,11 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import type { BenchProcess } from "../bench-process.js";
-import { cpuSecondsOf } from "../process-usage.js";
 import { durationOf } from "../service/load.js";
 import type { Processes } from "../service/processes.js";
 import type { ClientSettings, Kind, Sizes } from "./clients.js";
-import type { NodeCalls } from "./node.js";
 import type { ReaderCalls } from "./readers.js";
+import { cpuMsOf, leaderOf, type Server, startServers } from "./servers.js";
 import type { WriterCalls } from "./writer.js";
 
 export const UNITS = {
@@ -28,13 +27,6 @@ export const UNITS = {
 
 type Figure = keyof typeof UNITS;
 
-interface Server {
-  readonly address: string;
-  readonly pid: number | undefined;
-  status(): Promise<NodeCalls["status"]["response"]>;
-  kill(): Promise<void>;
-}
-
 /** Lets the nodes finish what the last step has left, such as closing connections. */
 const SETTLING_MS = 500;
 /** It exceeds the election timeouts of both products. */
@@ -54,7 +46,7 @@ export class Contender {
 
   /** Starts the processes, and writes the partitions. */
   static async start(processes: Processes, kind: Kind, sizes: Sizes): Promise<Contender> {
-    const servers = await startServers(processes, kind);
+    const servers = await startServers(processes, kind, "runViewsNode");
     const endpoints = servers.map(({ address }) => address);
     const settings: ClientSettings = { id: 0, port: 0, kind, endpoints, ...sizes };
     const writer = await processes.child<WriterCalls>("runViewsWriter", settings);
@@ -74,9 +66,9 @@ export class Contender {
   }
 
   async busy(count: number): Promise<void> {
-    const cpuMs = this.#cpuMs();
+    const cpuMs = cpuMsOf(this.servers);
     this.#add("delivered", (1_000 * count) / (await durationOf(() => this.#move(count))));
-    this.#add("cpu-per-write", (this.#cpuMs() - cpuMs) / count);
+    this.#add("cpu-per-write", (cpuMsOf(this.servers) - cpuMs) / count);
   }
 
   async paced(count: number, intervalMs: number): Promise<void> {
@@ -96,9 +88,9 @@ export class Contender {
 
   async idle(forMs: number): Promise<void> {
     await sleep(QUIET_MS);
-    const cpuMs = this.#cpuMs();
+    const cpuMs = cpuMsOf(this.servers);
     const elapsedMs = await durationOf(() => sleep(forMs));
-    this.#add("idle-cpu", (100 * (this.#cpuMs() - cpuMs)) / elapsedMs);
+    this.#add("idle-cpu", (100 * (cpuMsOf(this.servers) - cpuMs)) / elapsedMs);
   }
 
   /** A copy counts as current once it has a row that was written after the kill. */
@@ -131,36 +123,7 @@ export class Contender {
     return (1_000 * count) / (await durationOf(() => this.writer.call("putOffsets", { count })));
   }
 
-  #cpuMs(): number {
-    return this.servers.reduce((sum, { pid }) => sum + 1_000 * cpuSecondsOf(pid), 0);
-  }
-
   #add(figure: Figure, values: number | number[]): void {
     this.samples.set(figure, (this.samples.get(figure) ?? []).concat(values));
   }
-}
-
-async function startServers(processes: Processes, kind: Kind): Promise<Server[]> {
-  if (kind === "database")
-    return (await processes.embedded<NodeCalls>("runViewsNode", kind)).map((node) => ({
-      address: node.address,
-      pid: node.pid,
-      status: () => node.call("status", {}),
-      kill: () => node.kill(),
-    }));
-  const etcd = await processes.etcd();
-  return etcd.members.map((member) => ({
-    address: member.endpoint,
-    pid: member.process?.pid,
-    status: () => etcd.status(member),
-    kill: () => etcd.stop(member),
-  }));
-}
-
-async function leaderOf(servers: readonly Server[]): Promise<{ leader: Server; term: number }> {
-  for (const server of servers) {
-    const { isLeader, term } = await server.status();
-    if (isLeader) return { leader: server, term };
-  }
-  throw new Error("the cluster has no leader");
 }
