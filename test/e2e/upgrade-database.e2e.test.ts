@@ -1,7 +1,7 @@
-// Tests a database's change feed and the table commands beside real nodes of an earlier version. See upgrade.e2e.test.ts for OLDER_CHECKOUT.
+// Tests a database's change feed, leases and table commands beside real nodes of an earlier version. See upgrade.e2e.test.ts for OLDER_CHECKOUT.
 
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -10,14 +10,15 @@ import { retryUntilOk, runOk } from "./support.js";
 
 const { OLDER_CHECKOUT = "" } = process.env;
 const FEED_NODE = join(PROJECT_ROOT, "test", "e2e", "feed-node.mjs");
+const PATIENT = { timeout: 60_000, interval: 200 };
 
 async function cluster() {
   const folder = temporaryFolder();
   const members = (await freePorts(3)).map((port, at) => ({ id: at + 1, address: `127.0.0.1:${port}` }));
   const endpoints = members.map(({ address }) => address);
   const env = { PLACEMENT_ENDPOINTS: endpoints.join(","), PLACEMENT_DEADLINE_MS: "30000" };
-  const start = (id: number, checkout: string): TestProcess => {
-    const options = JSON.stringify({ checkout, id, members, dataDir: join(folder, `${id}`) });
+  const start = (id: number, checkout: string, hasLeases = false): TestProcess => {
+    const options = JSON.stringify({ checkout, id, members, hasLeases, dataDir: join(folder, `${id}`) });
     const node = new TestProcess(process.execPath, [FEED_NODE, options], { stdin: true });
     onTestFinished(() => node.kill());
     return node;
@@ -88,3 +89,50 @@ test.skipIf(OLDER_CHECKOUT === "")("the table commands work whichever version le
   await runOk([...put("[3]", "north"), ...throughNewer], env);
   expect(await runOk(["table", "get", "rows", "[3]", ...throughNewer], env)).toContain("north");
 });
+
+test.skipIf(OLDER_CHECKOUT === "")(
+  "leases wait for a leader that has them, and older nodes apply their ends and reopen the folders",
+  { timeout: 240_000 },
+  async () => {
+    const { env, start } = await cluster();
+    const older = start(1, OLDER_CHECKOUT);
+    const [newer, third] = [start(2, PROJECT_ROOT, true), start(3, PROJECT_ROOT, true)];
+    let serial = 0;
+    const callAgain = (node: TestProcess, line: string): Promise<unknown> => {
+      serial += 1;
+      return call(node, `${line} ${serial}`);
+    };
+    await call(older, "join 1 600000");
+
+    // Nodes append entries of their own, as after an election. If renewals appended any, every attempt would fail.
+    await vi.waitFor(async () => {
+      await retryUntilOk(["leader", "transfer", "1"], env);
+      const committed = await callAgain(older, "committed");
+      expect(await callAgain(newer, "renew 1 1000")).toEqual({
+        code: "proposalDropped",
+        outcome: "notApplied",
+      });
+      expect(await callAgain(older, "committed")).toBe(committed);
+    }, PATIENT);
+
+    await call(older, "join 2 1000");
+    const renewal = callAgain(third, "renew 1 60000");
+    await retryUntilOk(["leader", "transfer", "2"], env);
+    expect(await renewal).toBe(600_000);
+    await expect.poll(() => callAgain(older, "read"), PATIENT).toHaveProperty("changes.length", 3);
+    await call(third, "release 1");
+    const seen = await callAgain(older, "read");
+    expect(seen).toEqual(await call(newer, "read"));
+    expect(seen).toEqual({
+      rows: expect.stringMatching(/expired.*released/s),
+      changes: [/'join'/, /'join'/, /\(lease\).*expired/s, /\(lease\).*released/s].map((text) =>
+        expect.stringMatching(text),
+      ),
+    });
+
+    await Promise.all([newer, third].map((node) => node.stop("SIGKILL")));
+    for (const node of [start(2, OLDER_CHECKOUT), start(3, OLDER_CHECKOUT)])
+      expect(await call(node, "read")).toEqual(seen);
+    expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
+  },
+);

@@ -4,13 +4,16 @@ import { join } from "node:path";
 import { build } from "esbuild";
 import type { Page } from "playwright-core";
 import { expect, test } from "vitest";
-import type { View } from "../../../src/client/cluster/browser.js";
-import { oneAddress } from "../../client/database/job-nodes.js";
+import type { RemoteDatabase, View } from "../../../src/client/cluster/browser.js";
+import { embedRaftNode } from "../../../src/index.js";
+import { NODE, oneAddress } from "../../client/database/job-nodes.js";
 import { MINE } from "../../client/database/jobs.js";
 import { startShop, startShopNode } from "../../client/database/shop.js";
+import { machine } from "../../machine/workers.js";
 import { addressesFor } from "../../server/services/nodes.js";
 import { startWordCluster } from "../../server/services/word-cluster.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { serveEmptyPage } from "./support/empty-page.js";
@@ -78,6 +81,45 @@ test.runIf(hasBrowser)(
     expect(await nextRows()).toEqual([{ table: "jobs", key: "deleted", deleted: true, previous: MINE }]);
   },
 );
+
+test.runIf(hasBrowser)("a page keeps renewing a lease until it is released or revoked", async () => {
+  const { origin, page } = await openPage();
+  const replica = await embedRaftNode({
+    ...NODE,
+    machine,
+    expose: { commands: ["join"], leases: ["workers"] },
+    members: await addressesFor(1),
+    dataDir: temporaryFolder(),
+    allowedOrigins: [origin],
+    http: "127.0.0.1:0",
+  });
+  closeAfterTest(replica);
+  await addBundle(page, "shop-page.ts");
+  const db = await page.evaluateHandle<RemoteDatabase<typeof machine>>(
+    `connectDatabase({ endpoints: ["http://127.0.0.1:${replica.httpAddress?.port}"], deadlineMs: 60000 })`,
+  );
+  const hold = (worker: string) =>
+    db.evaluateHandle(
+      async ({ commands, leases }, name) => leases.workers.hold(name, await commands.join({ name })),
+      worker,
+    );
+  const [kept, revoked] = [await hold("kept"), await hold("revoked")];
+  const firstEndMs = await kept.evaluate((lease) => performance.now() + lease.remainingMs);
+
+  await replica.commands.revoke("revoked");
+  await page.waitForFunction((lease) => lease.signal.aborted, revoked);
+  expect(
+    await revoked.evaluate(({ signal, remainingMs }) => [signal.reason.cause.code, remainingMs]),
+  ).toEqual(["notFound", 0]);
+
+  await page.waitForFunction(
+    ({ lease, endMs }) => lease.remainingMs > Math.max(0, endMs - performance.now()),
+    { lease: kept, endMs: firstEndMs + 1_000 },
+  );
+  await kept.evaluate((lease) => lease.release());
+  expect(await kept.evaluate(({ signal }) => signal.reason.message)).toContain("released");
+  expect(await replica.queries.ends()).toEqual(["kept released"]);
+});
 
 test.runIf(hasBrowser)("a call that waits behind six feeds names the browser's limit", async () => {
   const { origin, page } = await openPage();
