@@ -3,7 +3,7 @@
 
 import { Bag } from "../../../util/ring-map.js";
 import type { RaftLog } from "../../core/log/raft-log.js";
-import type { LogIndex, NodeId } from "../../core/types.js";
+import type { LogIndex, Term } from "../../core/types.js";
 import type { NodeContext } from "../node-context.js";
 import type { Cancel, PeerLiveness } from "../ports.js";
 import type { Reads } from "../requests/reads.js";
@@ -16,7 +16,7 @@ const STUCK_TIMEOUTS = 2;
 /** Open streams need a read this often. Views read more often by themselves, so they cause no further round. */
 const STREAM_READ_INTERVAL_MS = 4_500;
 
-export interface ProgressContext extends Pick<NodeContext, "clock" | "isLeader" | "leaderId"> {
+export interface ProgressContext extends Pick<NodeContext, "clock" | "isLeader" | "leaderId" | "term"> {
   readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "tickIntervalMs">;
   readonly applyLag: Pick<ApplyLag, "furthestApplied">;
   readonly applied: LogIndex;
@@ -49,7 +49,7 @@ export class ProgressMonitor {
   #checkedMs = Number.NEGATIVE_INFINITY;
   #confirmations = 0;
   #applied: LogIndex = 0n;
-  #leaderId: NodeId | undefined;
+  #termWithLeader: Term = 0n;
 
   constructor(
     private readonly context: ProgressContext,
@@ -87,7 +87,7 @@ export class ProgressMonitor {
 
   /** Must be called on every tick. */
   check(): void {
-    const { clock, settings, applied, leaderId } = this.context;
+    const { clock, settings, applied, leaderId, term } = this.context;
     const { reads } = this.parts;
     const nowMs = clock.nowMs();
     // Any longer gap was a pause of this process.
@@ -98,16 +98,19 @@ export class ProgressMonitor {
     this.#checkedMs = nowMs;
     this.#confirmations = reads.confirmations;
     this.#applied = applied;
-    this.#leaderId = leaderId;
+    if (leaderId !== undefined) this.#termWithLeader = term;
     this.#readIfDue(nowMs);
     this.#notifyIfDue(nowMs);
   }
 
-  /** However long its election took, a new leader gets one election timeout to confirm a round. */
+  /**
+   * However long its election took, a new leader gets one election timeout to confirm a round. One that is only heard again does
+   * not, because a leader that sleeps between writes is lost and found all the time.
+   */
   get #confirmationWaitMs(): number {
-    const { leaderId, settings } = this.context;
+    const { leaderId, term, settings } = this.context;
     if (this.parts.reads.confirmations !== this.#confirmations) return 0;
-    if (leaderId === undefined || leaderId === this.#leaderId) return this.#unconfirmedForMs;
+    if (leaderId === undefined || term === this.#termWithLeader) return this.#unconfirmedForMs;
     return Math.min(this.#unconfirmedForMs, (STUCK_TIMEOUTS - 1) * settings.electionTimeoutMs);
   }
 

@@ -176,7 +176,7 @@ test("streams learn without any probe that their node is stuck, unless it knows 
   expect([follower.node.stuck?.cause, causes]).toEqual(["unconfirmed", []]);
   group.network.heal();
   mute(group, follower);
-  await group.clock.advance(1.5 * ELECTION_MS);
+  await group.clock.advance(ELECTION_MS);
   expect(causes).toEqual(["unconfirmed"]);
   await group.stop();
 });
@@ -235,5 +235,24 @@ test("a distant follower always counts as following, and one that only asks for 
   expect([...seen]).toEqual([`${follower.id}`]);
   group.network.latencyMs = () => 0;
   await group.clock.advance(ELECTION_MS);
+  await group.stop();
+});
+
+test("a replica that cannot send stays stuck while its leader sleeps and wakes", async () => {
+  const [ofOthers, ofMuted] = [new TestLiveness(), new TestLiveness()];
+  const { group, leader, follower, other } = await settledGroup({ liveness: ofOthers });
+  const muted = await group.restart(group.crash(follower.id), { liveness: ofMuted });
+  await group.clock.advance(3 * ELECTION_MS);
+  expect(muted.node.isAsleep).toBe(true);
+  mute(group, muted);
+  ofOthers.lose(muted.id);
+  for (const { id } of [leader, other]) ofMuted.lose(id);
+  const verdicts = new Set<string | undefined>();
+  await probeFor(group, 8 * ELECTION_MS, (tick) => {
+    if (tick % 18 === 0) write(leader);
+    muted.node.readIndex().catch(ignore);
+    if (tick * TICK_MS >= 3 * ELECTION_MS) verdicts.add(muted.node.stuck?.cause);
+  });
+  expect([...verdicts]).toEqual(["unconfirmed"]);
   await group.stop();
 });
