@@ -27,7 +27,7 @@ import { DatabaseSubmitter } from "./requests/database-submitter.js";
 import type { UpkeepCommand } from "./upkeep/commands.js";
 import { enableIndexOptions } from "./upkeep/index-format.js";
 import { warnOfUndeclaredBackfills } from "./upkeep/undeclared-backfills.js";
-import { Upkeep, type UpkeepParts } from "./upkeep/upkeep.js";
+import { Upkeep } from "./upkeep/upkeep.js";
 
 /** Options of `replica.waitForBackfill`. */
 export interface BackfillWaitOptions {
@@ -113,16 +113,13 @@ function refusalOf({ schema }: CompiledCommand, input: unknown): Error | undefin
   }
 }
 
-type WholeNode = UpkeepParts["node"] &
-  Pick<RaftNode, "compact" | "status" | "takeSnapshot" | "confirmMajority" | "readIndex" | "serveFromMemory">;
-
 /** Returns the port's node, after checking that it has the members that a database uses and `ReplicaPort` does not require. */
-export function wholeNodeOf({ node }: ReplicaServices): WholeNode {
+export function wholeNodeOf({ node }: ReplicaServices): RaftNode {
   if (isWholeNode(node)) return node;
   throw invalid("the port of a database needs a RaftNode as its node");
 }
 
-function isWholeNode<Node extends object>(node: Node): node is Node & WholeNode {
+function isWholeNode<Node extends object>(node: Node): node is Node & RaftNode {
   return ["id", "leaderId", "membership", "compact", "status", "takeSnapshot"].every((name) => name in node);
 }
 
