@@ -9,9 +9,11 @@ import * as expiry from "../../examples/database/expiry.js";
 import { first, second } from "../../examples/database/new-shape.js";
 import * as pages from "../../examples/database/pages.js";
 import * as references from "../../examples/database/references.js";
+import * as registry from "../../examples/database/registry.js";
 import * as rename from "../../examples/database/rename.js";
 import * as requestIds from "../../examples/database/request-ids.js";
 import * as severalFiles from "../../examples/database/several-files/machine.js";
+import * as shards from "../../examples/database/shards.js";
 import * as softDelete from "../../examples/database/soft-delete.js";
 import { defineDatabase, type Machine, table } from "../../src/index.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
@@ -247,4 +249,32 @@ test("a command in a file of its own keeps the types of its result and its rejec
   const code = changeStock.isRejection(error) ? error.code : undefined;
   expectTypeOf({ left, code }).toEqualTypeOf<{ left: number; code: "soldOut" | undefined }>();
   expect([left, code]).toEqual([2, "soldOut"]);
+});
+
+test("the registry refuses a name until its lease has expired", async () => {
+  await using cluster = await testCluster({ machine: registry.machine, size: 1 });
+  const join = (): Promise<bigint> => cluster.node(1).commands.join({ name: "w1", address: "a" });
+  const epoch = await join();
+  await expect(join()).rejects.toMatchObject({ code: "alreadyExists" });
+  await cluster.tick(110);
+  expect(await join()).toBeGreaterThan(epoch);
+});
+
+test("a shard moves only when its owner hands it over, or its owner's lease ends", async () => {
+  await using cluster = await testCluster({ machine: shards.machine, size: 1 });
+  const node = cluster.node(1);
+  const { commands, leases } = node;
+  const row = () => node.state.shards.get(0);
+  const a = await leases.workers.hold("a", await commands.join("a"));
+  await commands.join("b");
+  await commands.move({ shard: 0, to: "a" });
+  await commands.move({ shard: 0, to: "b" });
+  await commands.handOver({ shard: 0, epoch: 0n });
+  expect(row()).toMatchObject({ owner: "a", next: "b" });
+  await commands.handOver({ shard: 0, epoch: row()?.epoch ?? 0n });
+  expect(row()?.owner).toBe("b");
+  await cluster.tick(110);
+  expect(row()?.owner).toBe("a");
+  await a.release();
+  expect(row()).toBeUndefined();
 });

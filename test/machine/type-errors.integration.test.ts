@@ -34,8 +34,10 @@ import {
 } from "../../src/machine/index.js";
 import type { Mistake } from "../../src/protocol/typed/mistake.js";
 import type { WithAddresses } from "../../src/server/process/address-list.js";
+import type { TestReplica } from "../../src/testing.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import type { earlierRelease, machine as leasing } from "./workers.js";
 
 const tables = { rows: table<string, { readonly zone: string; readonly tags: string[] }>() };
 
@@ -71,6 +73,11 @@ test("the compiler says what is wrong with a definition", () => {
     defineDatabase({ tables, commands: {}, views: { all: () => ({ rows: {}, others: {} }) } });
     defineDatabase({ tables, commands: {}, views: { some: (end: string) => ({ rows: { end, limit: 1 } }) } });
     defineDatabase({ tables, commands: {}, views: { some: (key: number) => ({ rows: { key } }) } });
+    const leased = { workers: table<string, { epoch: bigint }>() };
+    defineDatabase({ tables, commands: {}, leases: { rows: { ttlMs: 5000 } } });
+    defineDatabase({ tables: leased, commands: {}, leases: { workers: {} } });
+    defineDatabase({ tables: leased, commands: {}, leases: { others: {} } });
+    defineDatabase({ tables: leased, commands: {}, leases: { workers: { ttlMs: 5000, async onEnd() {} } } });
   `);
   expect(errors).toEqual([
     expect.stringContaining("a handler must not be async"),
@@ -84,6 +91,10 @@ test("the compiler says what is wrong with a definition", () => {
     expect.stringContaining("a view can select only declared tables"),
     expect.stringContaining("a selection has only the options"),
     expect.stringContaining("'number' is not assignable to type 'string'"),
+    expect.stringContaining("the rows of leases need the field epoch"),
+    expect.stringContaining("'ttlMs' is missing"),
+    expect.stringContaining("leases can list only declared tables"),
+    expect.stringContaining("onEnd must not be async"),
   ]);
 });
 
@@ -238,4 +249,19 @@ test("scan knows the names, keys and values of the tables", () => {
   };
   expectTypeOf<EmbeddedReplica<typeof database>>().toExtend<EmbeddedReplica>();
   expectTypeOf(scanPairs).returns.resolves.toExtend<AsyncIterable<[[string, number], Date]>>();
+});
+
+test("only a machine with leases has the member leases and the kind lease", () => {
+  type Plain = typeof earlierRelease;
+  type Leasing = typeof leasing;
+  expectTypeOf<"leases">().not.toExtend<
+    keyof (EmbeddedReplica<Plain> & RemoteDatabase<Plain> & TestReplica<Plain>)
+  >();
+  expectTypeOf<RemoteCall<Plain>["kind"]>().toEqualTypeOf<"command" | "query" | "changes">();
+  expectTypeOf<"lease">().toExtend<RemoteCall<Leasing>["kind"]>();
+  expectTypeOf<RemoteDatabase<Leasing>["leases"]["seats"]["hold"]>()
+    .parameter(0)
+    .toEqualTypeOf<readonly [string, number]>();
+  expectTypeOf<{ leases: ["ends"] }>().not.toExtend<ExposeConfig<Leasing>>();
+  expectTypeOf<TestReplica<Leasing>>().toExtend<Replica<Leasing>>();
 });

@@ -22,6 +22,7 @@ import type { Logger } from "../../../src/raft/runtime/ports.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { checkIndexes, type ModelMachine, NODE_LIMITS } from "../../machine/index-scenario.js";
 import { asDatabase, durableFromTheStart, first, inCents, inTables } from "../../machine/releases.js";
+import { workersRelease } from "../../machine/workers.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { addressesFor, onceAllRespond, type TestAddress, TICK_MS } from "../services/nodes.js";
@@ -130,6 +131,31 @@ describe.each([
       (await fetch(`http://127.0.0.1:${node.httpAddress?.port}/metrics`)).text();
     return { replicas, metrics };
   }
+
+  test("leases expire after a restart without any call, and the tools show one that cannot end", async () => {
+    const nodes = await nodesOf(2);
+    const startAll = <M extends Machine>(machine: M) =>
+      Promise.all([start(nodes, 1, machine), start(nodes, 2, machine)]);
+    const [{ replicas }] = await startAll(workersRelease(() => expect.fail("no successor")));
+    for (const { commands, leases } of replicas) {
+      await commands.join({ name: "dead", ttlMs: 1_000 });
+      await leases.workers.hold("alive", await commands.join({ name: "alive", ttlMs: 3_600_000 }));
+    }
+    await expect
+      .poll(() => nodes.output("doctor"))
+      .toMatch(/cannot end .* row dead of workers.*no successor/);
+
+    await Promise.all([nodes.stop(1), nodes.stop(2)]);
+    const corrected = await startAll(workersRelease());
+    const total = async (name: string): Promise<number> => {
+      const texts = await Promise.all(corrected.map(({ metrics }) => metrics()));
+      const line = new RegExp(`^raftnode_database_${name} (\\d+)$`, "m");
+      return texts.reduce((sum, text) => sum + Number(line.exec(text)?.[1]), 0);
+    };
+    await expect.poll(() => total("lease_expiries_total")).toBe(ids.length);
+    await expect.poll(() => total("leases")).toBe(ids.length);
+    expect(await nodes.output("doctor")).not.toContain("cannot end");
+  });
 
   test("the tools follow a backfill that waits for a member, fails at a row, and is corrected", async () => {
     const nodes = await nodesOf(2);

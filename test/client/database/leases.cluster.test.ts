@@ -1,0 +1,195 @@
+// The leases of a database through real nodes: for `connectDatabase`, for curl, and with `authorize`.
+
+import { Code, type Interceptor } from "@connectrpc/connect";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { whileActive } from "../../../examples/database/active-worker.js";
+import * as registry from "../../../examples/database/registry.js";
+import { type ClusterTransportOptions, connectDatabase, type HeldLease } from "../../../src/client.js";
+import { type EmbedMachineOptions, embedRaftNode, type Machine } from "../../../src/index.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
+import { machine, workersRelease } from "../../machine/workers.js";
+import { addressesFor, TICK_MS } from "../../server/services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { PATIENT } from "./shop.js";
+
+/** No lease with this TTL expires during a test. */
+const ttlMs = 3_600_000;
+const expose = { commands: ["join", "joinMany"], leases: ["workers", "seats"] } as const;
+
+async function start<M extends Machine>(
+  options: Pick<EmbedMachineOptions<M>, "machine" | "expose" | "forwarding">,
+  size = 1,
+) {
+  const members = await addressesFor(size);
+  const replicas = await Promise.all(
+    members.map(({ id }) =>
+      embedRaftNode<M>({
+        ...options,
+        id,
+        members,
+        clusterId: "workers",
+        dataDir: temporaryFolder(),
+        http: "127.0.0.1:0",
+        logger: SILENT,
+        tickIntervalMs: size === 1 ? 10 : TICK_MS,
+        shutdownGraceMs: 100,
+        callBudget: { defaultDeadlineMs: PATIENT.deadlineMs },
+      }),
+    ),
+  );
+  for (const replica of replicas) closeAfterTest(replica);
+  const connect = (own: Partial<ClusterTransportOptions> = {}) => {
+    const endpoints = members.map(({ address }) => address);
+    const db = connectDatabase<M>({ endpoints, clusterId: "workers", ...PATIENT, ...own });
+    onTestFinished(() => db.close());
+    return db;
+  };
+  /** Calls a follower, if there is one. */
+  const post = async (method: string, body: object): Promise<unknown> => {
+    const { httpAddress } = replicas.find(({ node }) => !node.isLeader) ?? replica;
+    const response = await fetch(
+      `http://127.0.0.1:${httpAddress?.port}/raftnode.v1.DatabaseService/${method}`,
+      {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify(body),
+      },
+    );
+    return response.json();
+  };
+  const replica = replicas[0] ?? expect.fail();
+  return { replica, db: connect(), connect, post };
+}
+
+test("a client holds and releases a lease, and gets the errors of a replica", async () => {
+  const failing = workersRelease((name) => name === "stubborn" && expect.fail("a secret"));
+  const { db, replica } = await start({ machine: failing, expose: { ...expose, leases: ["workers"] } });
+  const hold = async (name: string, ttlMs: number) =>
+    db.leases.workers.hold(name, await db.commands.join({ name, ttlMs }));
+  await (await hold("w1", ttlMs)).release();
+  expect(await replica.queries.ends()).toEqual(["w1 released"]);
+  await expect(db.leases.workers.hold("w1", 1)).rejects.toMatchObject({
+    name: "CommandRejected",
+    code: "notFound",
+  });
+  await expect(hold("w2", 10)).rejects.toMatchObject({
+    code: "invalidArgument",
+    message: expect.stringContaining("ttlMs"),
+  });
+  await expect((await hold("stubborn", ttlMs)).release()).rejects.toMatchObject({
+    name: "CommandFailed",
+    message: expect.not.stringContaining("secret"),
+  });
+  await expect(db.leases.seats.renew(["row", 0], 1)).rejects.toMatchObject({ code: Code.Unimplemented });
+});
+
+test("closing a client abandons its leases", async () => {
+  const { db, replica } = await start({ machine, expose });
+  const lease = await db.leases.workers.hold("w1", await db.commands.join({ name: "w1", ttlMs }));
+  db.close();
+  expect([lease.signal.aborted, lease.remainingMs]).toEqual([true, 0]);
+  expect(await replica.queries.workers()).toEqual(["w1"]);
+});
+
+test("periodic renewals share requests, and one without a response is sent again", async () => {
+  const { connect } = await start({ machine, expose });
+  const batches: string[][] = [];
+  const losingTheFirst: Interceptor = (next) => async (request) => {
+    const batch: { row: { value: string } }[] = Reflect.get(request.message, "batch") ?? [];
+    const keys = batch.map(({ row }) => row.value);
+    if (keys.length > 0 && batches.push(keys) === 1) await new Promise(() => {});
+    return next(request);
+  };
+  const db = connect({ interceptors: [losingTheFirst] });
+  const epoch = await db.commands.joinMany(100);
+  const leases = await Promise.all(
+    Array.from({ length: 100 }, (_, seat) => db.leases.seats.hold(["row", seat], epoch)),
+  );
+  await expect.poll(() => new Set(batches.slice(1).flat()).size).toBe(100);
+  expect(batches.length).toBeLessThan(100);
+  expect(leases.filter(({ signal }) => signal.aborted)).toEqual([]);
+});
+
+test.each(["forward", "refuse"] as const)(
+  "curl renews and releases on a follower with forwarding: %s",
+  async (forwarding) => {
+    const { db, post } = await start({ machine, expose, forwarding }, 2);
+    const epoch = Number(await db.commands.join({ name: "w1", ttlMs }));
+    const request = { name: "workers", lease: { key: "w1", epoch } };
+    expect(await post("RenewLease", request)).toEqual({ ttlMs });
+    expect(await post("ReleaseLease", request)).toEqual({});
+    expect(await post("ReleaseLease", request)).toEqual({});
+    expect(await post("RenewLease", request)).toMatchObject({ code: "not_found" });
+  },
+);
+
+test("an invalid request is told what it lacks", async () => {
+  const { post } = await start({ machine, expose });
+  const lease = { key: "w1", epoch: 1 };
+  const cases: readonly (readonly [object, string])[] = [
+    [lease, "needs a lease"],
+    [{ lease: { key: "w1" } }, "the epoch of a lease"],
+    [{ lease: { key: { toString: 1 }, epoch: 1 } }, "the key of a lease"],
+    [{ lease: { keyText: "w1", epoch: 1 } }, "invalid input"],
+    [{ lease, batch: [lease] }, "either a lease"],
+    [{ batch: Array(257).fill(lease) }, "up to 256"],
+  ];
+  for (const [fields, message] of cases) {
+    const response = await post("RenewLease", { name: "workers", ...fields });
+    expect(response).toMatchObject({ code: "invalid_argument", message: expect.stringContaining(message) });
+  }
+});
+
+test("authorize decides each lease, and can replace its key but add no field", async () => {
+  const { db, post, replica } = await start({
+    machine,
+    expose: {
+      ...expose,
+      authorize(call) {
+        if (call.kind !== "lease") return true;
+        const { key, epoch } = call.input;
+        if (key === "me") return { input: { key: "own", epoch } };
+        if (key === "tenant's") return { input: { key, epoch, tenant: "another" } };
+        return call.name === "workers" && key === "own" && epoch === 7n;
+      },
+    },
+  });
+  for (const name of ["own", "other", "tenant's"]) await db.commands.join({ name, epoch: 7, ttlMs });
+  const batch = ["other", "own", "tenant's", "me"].map((key) => ({ key, epoch: 7 }));
+  expect(await post("RenewLease", { name: "workers", batch })).toEqual({ batchTtlMs: [0, ttlMs, 0, ttlMs] });
+  await expect(db.leases.workers.hold("other", 7)).rejects.toMatchObject({ code: Code.PermissionDenied });
+  for (const lease of batch) await post("ReleaseLease", { name: "workers", lease });
+  expect(await replica.queries.ends()).toEqual(["own released"]);
+});
+
+test("the manual's active worker continues with its epoch after a pause, and hands over when it stops", async () => {
+  const { db, replica } = await start({
+    machine: registry.machine,
+    expose: { commands: ["join"], leases: ["workers"] },
+  });
+  const turns: { address: string; epoch: bigint; lease: HeldLease }[] = [];
+  const candidate = (address: string) => {
+    const stop = new AbortController();
+    const work = async (lease: HeldLease, epoch: bigint): Promise<void> => {
+      turns.push({ address, epoch, lease });
+      await vi.waitUntil(() => lease.signal.aborted || stop.signal.aborted, PATIENT.deadlineMs);
+    };
+    const running = whileActive(db, address, work, stop.signal);
+    return (): Promise<void> => {
+      stop.abort();
+      return running;
+    };
+  };
+  const addresses = (): string[] => turns.map(({ address }) => address);
+  const stopFirst = candidate("a");
+  await expect.poll(addresses).toEqual(["a"]);
+  const stopSecond = candidate("b");
+  turns[0]?.lease.abandon();
+  await expect.poll(addresses).toEqual(["a", "a"]);
+  expect(turns[1]?.epoch).toBe(turns[0]?.epoch);
+  await stopFirst();
+  await expect.poll(addresses).toEqual(["a", "a", "b"]);
+  await stopSecond();
+  expect((await replica.views.alive()).tables.workers.size).toBe(0);
+});
