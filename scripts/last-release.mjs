@@ -21,7 +21,7 @@ import { ensureBuilt } from "./ensure-built.mjs";
 import { REPORT_FLAGS } from "./test-report.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "84f359ed004b1cadea74eb37181641206af698c7";
+const LAST_RELEASE = "dc9594cefe7bd72e45f5155c36d9cbc64a0e2171";
 
 /** The tests of that commit that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
@@ -50,8 +50,6 @@ const OTHER_TITLES = [
   "simulation finds",
   "when installed by",
   "10,000 remote commands",
-  // It runs the current machines with internal classes of the release.
-  "a table is renamed",
 ];
 /** Like `TESTS_IF_CHANGED`, for parts of titles. */
 const TITLES_IF_CHANGED = {

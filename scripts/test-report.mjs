@@ -1,6 +1,6 @@
 // A Vitest reporter that saves the totals of a run and a few lines for each failure, for the summary of `npm run check`. Vitest's own
 // JSON report omits unhandled errors, and counts a test whose worker has died as skipped. This one also fails the run if a collected
-// file or test has no result.
+// file or test has no result, and prints each test that has needed a retry.
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
@@ -40,6 +40,7 @@ export default class TestReport {
       ...this.#collected.filter((path) => !reported.has(path)).map((path) => `${path}: it did not run`),
       ...files.flatMap(unfinishedOf),
     ];
+    for (const retried of files.flatMap(retriedOf)) console.log(retried);
     for (const failure of unfinished) console.error(failure);
     if (unfinished.length > 0) process.exitCode = 1;
     if (this.#path === undefined) return;
@@ -66,6 +67,15 @@ function failuresOf(file) {
     if (suite.errors().length > 0) failures.push(describe(title, suite.errors()));
   }
   return failures;
+}
+
+/** A retry can hide a real fault, so this shows the errors of the failed attempts. */
+function retriedOf(file) {
+  return [...file.children.allTests("passed")]
+    .filter((test) => test.diagnostic()?.retryCount > 0)
+    .map((test) =>
+      describe(`needed a retry: ${file.relativeModuleId}: ${test.fullName}`, test.result().errors ?? []),
+    );
 }
 
 function unfinishedOf(file) {

@@ -79,7 +79,15 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
     }
 
     for (const address of [second, third]) await start(address, newer);
-    await runOk(["call", "deleteTopic", '{"name":"orders"}', "--endpoints", ENDPOINTS]);
+    await runOk([
+      "call",
+      "deleteTopic",
+      '{"name":"orders"}',
+      "--endpoints",
+      ENDPOINTS,
+      "--deadline-ms",
+      "30000",
+    ]);
     for (const broker of [olderBroker, newerBroker]) await holds(broker, 0);
   },
 );

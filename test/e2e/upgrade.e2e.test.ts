@@ -92,9 +92,8 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
       await put(`${id}`);
     }
     await run(["leader", "transfer", "3"], env);
-    // Not every release compares states, but none may be found to differ.
     const mixed = await run(["state", "diff"], env);
-    expect(mixed.stdout).toMatch(/^equal at index \d+: nodes (1, 2, 3\n$|2, 3\nnot compared: node 1 )/);
+    expect(mixed.stdout).toMatch(/^equal at index \d+: nodes 1, 2, 3\n$/);
     // The older version must be able to read a backup from this version.
     const backup = join(temporaryFolder(), "backup");
     expect(await run(["snapshot", "save", backup], env)).toMatchObject({ status: 0 });

@@ -1,4 +1,4 @@
-// Runs Vitest with the reporter of `npm run check`, on files that lose a test.
+// Runs Vitest with the reporter of `npm run check`, on files that lose or retry a test.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -26,4 +26,19 @@ test.each([
   const finished = await new TestProcess(process.execPath, [VITEST, "run", ...flags], { cwd }).finished;
   expect(finished.status, finished.stderr).toBe(status);
   expect(readFileSync(join(cwd, "report.json"), "utf8").includes("lost.test.js")).toBe(status === 1);
+});
+
+test("a test that passes only in a retry is printed with its error", async () => {
+  const cwd = temporaryFolder();
+  const program = `
+    let runs = 0;
+    test("steady", () => {});
+    test("shaky", () => { if (++runs === 1) throw new Error("too early"); });`;
+  writeFileSync(join(cwd, "some.test.js"), program);
+  const args = [VITEST, "run", "--globals", "--retry=1", `--reporter=${REPORTER}`];
+  const { status, stdout } = await new TestProcess(process.execPath, args, { cwd }).finished;
+  expect(status).toBe(0);
+  expect(stdout.match(/^needed a retry.*\n.*/gm)).toEqual([
+    "needed a retry: some.test.js: shaky\n  too early",
+  ]);
 });
