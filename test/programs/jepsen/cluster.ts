@@ -3,6 +3,7 @@
 import { join } from "node:path";
 import { PlacementClient } from "../../../src/client/store/client.js";
 import type { Random } from "../../../src/testing/time/random.js";
+import { buildShim } from "../../raft/storage/power-cut.js";
 import { freePorts } from "../../support/ports.js";
 import { words } from "../../support/words.js";
 import { fakeLookups } from "./guest.mjs";
@@ -11,8 +12,9 @@ import { Member } from "./member.js";
 import { Names } from "./names.js";
 import { type Endpoint, SocketOwners } from "./socket-owner.js";
 
-const CLUSTER_ID = "jepsen";
-const LISTEN_MS = 30_000;
+export const CLUSTER_ID = "jepsen";
+/** This only catches a node that never starts, so it allows for a busy machine. */
+const LISTEN_MS = 90_000;
 /** Low enough for followers to need snapshots after a few seconds of absence. */
 const COMPACT_AFTER_ENTRIES = 400;
 const COMPACT_KEEP_ENTRIES = 50;
@@ -33,13 +35,19 @@ export class Cluster {
   #proxyPort = 0;
   readonly #options: ClusterOptions;
   readonly #owners = new SocketOwners();
+  readonly #shim: string | undefined;
   #lastId = 0;
 
   constructor(options: ClusterOptions) {
     this.#options = options;
+    this.#shim = buildShim(options.dir, join(options.main, "../../../test/raft/storage/disk-shim.c"));
     this.names = new Names(join(options.dir, "names.json"));
     this.#restoreLookups = fakeLookups(this.names.file);
     this.links = new Links((port, proxy) => this.#identifyCaller(port, proxy), options.random.fork("links"));
+  }
+
+  get canHoldDisks(): boolean {
+    return this.#shim !== undefined;
   }
 
   get all(): readonly Member[] {
@@ -120,7 +128,15 @@ export class Cluster {
       ...how,
     ];
     const { main, isDatabase } = this.#options;
-    const member = new Member({ ...place, main, isDatabase, dir, args, namesFile: this.names.file });
+    const member = new Member({
+      ...place,
+      main,
+      isDatabase,
+      dir,
+      args,
+      namesFile: this.names.file,
+      shim: this.#shim,
+    });
     this.members.set(place.id, member);
     return member;
   }

@@ -57,6 +57,7 @@ const machine = defineDatabase({
       entries: Array.from(tables.entries.range(), ([key, { value }]) => [key, value]),
     }),
   },
+  views: { all: () => ({ entries: {} }) },
 });
 
 const TEXT_FLAGS =
@@ -73,6 +74,13 @@ const replica = await embedRaftNode({
   clusterId: flags["cluster-id"],
   dataDir: flags.data,
   listen: flags.listen,
+  http: "127.0.0.1:0",
+  expose: {
+    commands: ["write"],
+    queries: { read: { input: z.string() } },
+    changes: { tables: ["entries"], rowsOnly: true },
+    views: { all: {} },
+  },
   advertise: flags.advertise,
   members: flags.members?.split(",").map((member) => {
     const [id, address] = member.split("=");
@@ -109,6 +117,10 @@ function failureOf(error) {
 
 const [host, port] = flags.http.split(":");
 createServer((request, response) => {
+  if (request.url === "/readyz") {
+    response.writeHead(307, { location: `http://127.0.0.1:${replica.httpAddress.port}/readyz` }).end();
+    return;
+  }
   json(request)
     .then(({ input, options }) => calls[request.url.slice(1)](input, options))
     .then((result) => ({ result }), failureOf)

@@ -15,6 +15,8 @@ export type LinkRule =
   | { readonly kind: "reject" }
   | { readonly kind: "slow"; readonly delayMs: number; readonly jitterMs: number };
 
+/** Stands for the balancer where a node's id is expected. */
+const BALANCER = 0;
 const MAX_HELD_BYTES = 1024 * 1024;
 
 export class Links {
@@ -29,6 +31,15 @@ export class Links {
 
   /** Puts a proxy in front of the node. */
   async openBefore(node: number, realPort: number, at: Endpoint): Promise<void> {
+    await this.#open(node, () => realPort, at);
+  }
+
+  /** Opens a TCP balancer, which asks `choosePort` for each new connection, and keeps the older ones where they are. */
+  async openBalancer(choosePort: () => number, at: Endpoint): Promise<void> {
+    await this.#open(BALANCER, choosePort, at);
+  }
+
+  async #open(node: number, realPort: () => number, at: Endpoint): Promise<void> {
     const proxy = new NodeProxy(
       realPort,
       at.port,
@@ -50,6 +61,12 @@ export class Links {
   /** Applies a rule to both directions of the connections that `from` opens to `to`. */
   rule(from: Party, to: number, rule: LinkRule): void {
     this.#rules.set(linkName(from, to), rule);
+    this.#proxies.get(to)?.wake();
+  }
+
+  /** Removes the rule of one link, and breaks no connection. */
+  allow(from: Party, to: number): void {
+    this.#rules.delete(linkName(from, to));
     this.#proxies.get(to)?.wake();
   }
 
@@ -78,7 +95,7 @@ class NodeProxy {
   readonly #connections = new Set<Connection>();
 
   constructor(
-    private readonly realPort: number,
+    private readonly realPort: () => number,
     private readonly port: number,
     identifyCaller: (port: number, proxy: Endpoint) => Promise<Party | undefined>,
     ruleFor: (from: Party) => LinkRule | undefined,
@@ -90,7 +107,7 @@ class NodeProxy {
       if (caller.destroyed || !this.#server.listening) return void caller.destroy();
       // An unknown caller's process has exited in the meantime.
       if (from === undefined || ruleFor(from)?.kind === "reject") return void caller.destroy();
-      const node = createConnection({ host: "127.0.0.1", port: this.realPort });
+      const node = createConnection({ host: "127.0.0.1", port: this.realPort() });
       const connection = new Connection(caller, node, () => ruleFor(from), this.random);
       this.#connections.add(connection);
       caller.once("close", () => this.#connections.delete(connection));

@@ -2,6 +2,7 @@ import { execFileSync } from "node:child_process";
 import { mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
+import { shimEnvironment } from "../../raft/storage/power-cut.js";
 import { TestProcess } from "../../support/test-process.js";
 import { POOL_THREADS } from "./guest.mjs";
 
@@ -18,6 +19,8 @@ export interface MemberOptions {
   /** `host:port` of its proxy. */
   readonly address: string;
   readonly namesFile: string;
+  /** The compiled disk-shim.c. Without it, the disk cannot hang. */
+  readonly shim: string | undefined;
 }
 
 export type MemberState = "down" | "up" | "frozen";
@@ -60,10 +63,14 @@ export class Member {
     return `${this.#options.dir}.pipe`;
   }
 
+  get #holdFile(): string {
+    return `${this.#options.dir}.hold`;
+  }
+
   /** With `freeBytes`, no file may exceed the largest existing one by more than that many bytes, which simulates a nearly full disk. */
   start(freeBytes?: number): void {
     if (this.state !== "down") return;
-    const { dir, main, isDatabase, args, namesFile } = this.#options;
+    const { dir, main, isDatabase, args, namesFile, shim } = this.#options;
     mkdirSync(dir, { recursive: true });
     rmSync(this.#pipe, { force: true });
     execFileSync("mkfifo", [this.#pipe]);
@@ -83,7 +90,12 @@ export class Member {
     this.#process = new TestProcess(program, rest, {
       logFile: this.logFile,
       ipc: true,
-      env: { JEPSEN_NAMES: namesFile, JEPSEN_PIPE: this.#pipe, UV_THREADPOOL_SIZE: String(POOL_THREADS) },
+      env: {
+        ...(shim !== undefined && shimEnvironment(shim, dir, { SHIM_HOLD: this.#holdFile })),
+        JEPSEN_NAMES: namesFile,
+        JEPSEN_PIPE: this.#pipe,
+        UV_THREADPOOL_SIZE: String(POOL_THREADS),
+      },
     });
     const { child } = this.#process;
     this.state = "up";
@@ -120,6 +132,21 @@ export class Member {
     if (this.state !== "frozen") return;
     this.#process?.signal("SIGCONT");
     this.state = "up";
+  }
+
+  /** Blocks every flush in the node's folder until `releaseDisk`. */
+  holdDisk(): void {
+    writeFileSync(this.#holdFile, "");
+  }
+
+  releaseDisk(): void {
+    rmSync(this.#holdFile, { force: true });
+  }
+
+  async isReady(): Promise<boolean> {
+    const response = await fetch(`http://127.0.0.1:${this.httpPort}/readyz`);
+    await response.text();
+    return response.ok;
   }
 
   /** Blocks all threads of the node's pool. Returns a function that releases them. */

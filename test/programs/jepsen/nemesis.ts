@@ -84,6 +84,7 @@ export class Nemesis {
     () => this.#freezeSome("freeze two nodes", () => this.#some(2)),
     () => this.#restartCleanly(),
     () => this.#fillDisk(),
+    () => this.#holdDisk(),
   ];
 
   readonly #networkFaults: readonly Fault[] = [
@@ -147,6 +148,16 @@ export class Nemesis {
     await pause(random.between(3_000, 8_000));
     await Promise.all(victims.map((victim) => victim.kill()));
     for (const victim of victims) this.#restart(victim);
+  }
+
+  async #holdDisk(): Promise<void> {
+    const { cluster, random, pause, log } = this.context;
+    if (!cluster.canHoldDisks) return;
+    const victims = random.chance(0.5) ? await this.#leader() : this.#some(1);
+    log("hang the disk", names(victims));
+    for (const victim of victims) victim.holdDisk();
+    await pause(random.between(3_000, 8_000));
+    for (const victim of victims) victim.releaseDisk();
   }
 
   #restart(member: Member, freeBytes?: number): void {

@@ -198,7 +198,7 @@ type WatchedChange = Awaited<
   ReturnType<ReturnType<PlacementClient["watch"]>["next"]>
 >["value"]["changes"][number];
 
-function seenChange(change: WatchedChange): SeenChange & { readonly revision: bigint } {
+export function seenChange(change: WatchedChange): SeenChange & { readonly revision: bigint } {
   if (change.kind === "delete") {
     return { key: change.key, value: undefined, revision: change.modRevision };
   }

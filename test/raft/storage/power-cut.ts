@@ -11,9 +11,11 @@ export const SECTOR_BYTES = 4096;
 /** The message of a skipped test. */
 export const NO_SHIM = "SKIPPED: a failing disk needs Linux and a C compiler";
 
-/** Compiles the shim. Warns and returns undefined if that is impossible. */
-export function buildShim(folder: string): string | undefined {
-  const source = fileURLToPath(new URL("disk-shim.c", import.meta.url));
+/** Compiles the shim. Warns and returns undefined if that is impossible. A bundled program must name its source. */
+export function buildShim(
+  folder: string,
+  source = fileURLToPath(new URL("disk-shim.c", import.meta.url)),
+): string | undefined {
   const library = join(folder, "disk-shim.so");
   const built =
     process.platform === "linux"
