@@ -12,10 +12,13 @@ import { LEASE_COMMAND } from "../../../../../src/protocol/leases/lease-id.js";
 import { encodeValue } from "../../../../../src/protocol/values/plain-data.js";
 import { delay } from "../../../../../src/util/delay.js";
 import { type Holder, ignoreOutage, MAX_TTL_MS } from "./holder.js";
+import { HolderMachine } from "./holder-machine.js";
 import { MAX_NODE_RATE } from "./judge.js";
-import type { LeaseParts } from "./link.js";
+import { type LeaseParts, Link } from "./link.js";
 import type { LeaseNode } from "./nodes.js";
 import { TABLE } from "./registry.js";
+
+const RECENT_GRANTS = 15;
 
 export class LeaseFaults {
   #requests = 0;
@@ -96,8 +99,16 @@ export class LeaseFaults {
     world.note(process.name, "resumes");
     if (nodes.leaders.length > 1) world.count("resumed former leader");
     process.resume();
-    await this.#wait(500, 2_000);
-    world.network.heal();
+    const healing = this.#wait(50, 1_500).then(() => world.network.heal());
+    await Promise.all([healing, this.#renewRecentLeases(node)]);
+  }
+
+  /** Asks a node about leases that were granted, ended or replaced without its knowledge. The link has the responses judged. */
+  async #renewRecentLeases(node: LeaseNode): Promise<void> {
+    const { world, random, judge } = this.parts;
+    const link = new Link(new HolderMachine("late holder", world, random), this.parts, node);
+    const leases = judge.grants.slice(-RECENT_GRANTS);
+    await Promise.allSettled([link.renewBatch(leases, {}), ...leases.map((lease) => link.renew(lease, {}))]);
   }
 
   /** Ends stay in flight, while heartbeats still confirm the leader. */

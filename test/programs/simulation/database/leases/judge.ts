@@ -18,6 +18,7 @@ export interface Claim {
 }
 
 export class Judge {
+  readonly grants: Grant[] = [];
   readonly claims = new Set<Claim>();
   /** The epochs for which a release was sent. */
   readonly releases = new Set<bigint>();
@@ -81,6 +82,7 @@ export class Judge {
     this.world.count(`lease ${event}`);
     this.world.note("journal", `${key} with epoch ${epoch} is ${event}`);
     if (event === "granted") {
+      this.grants.push({ key, epoch });
       this.#live.set(key, epoch);
       return;
     }

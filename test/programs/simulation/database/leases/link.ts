@@ -36,6 +36,7 @@ export class Link implements LeaseSource {
   constructor(
     readonly clock: HolderClock,
     private readonly parts: LeaseParts,
+    private readonly onlyNode?: LeaseNode,
   ) {}
 
   random(): number {
@@ -100,7 +101,7 @@ export class Link implements LeaseSource {
     const { world, nodes } = this.parts;
     try {
       await delay(world.clock, this.#delayMs());
-      const node = this.#nextNode();
+      const node = this.onlyNode ?? this.#nextNode();
       if (node === undefined || this.isCut) throw new RaftNodeError("noLeader", "no node can be reached");
       return await nodes.deliver(node, () => request(node.replica));
     } finally {
