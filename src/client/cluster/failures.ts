@@ -13,6 +13,7 @@ import { hasSideEffects, isIdempotent, wasNotStarted } from "../../protocol/retr
 import { HANDLER_FAILED } from "../../protocol/typed/errors.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
+import { withOriginOf } from "../../rpc/wire/error-metadata.js";
 import { type AttemptFailure, failureOf, type PlacementError } from "../error.js";
 import { RetriesExhausted } from "../failover.js";
 import { rowOf } from "../failure-table.js";
@@ -108,7 +109,7 @@ export function callError(
     }),
     ...(detail === undefined ? cause.details : []),
   ];
-  return result;
+  return withOriginOf(cause, result);
 }
 
 /** Whether a caller would conclude from this error that the call had no effect. */
@@ -122,7 +123,8 @@ export function deniesEffect(method: DescMethod, error: unknown): boolean {
 /** The caller's own code may throw an error that claims "not applied" after a write was sent. This changes that to "unknown". */
 export function withoutDenial(method: DescMethod, thrown: unknown): unknown {
   if (!hasSideEffects(method) || !deniesEffect(method, thrown)) return thrown;
-  const { rawMessage, code, metadata, details } = ConnectError.from(thrown);
+  const original = ConnectError.from(thrown);
+  const { rawMessage, code, metadata, details } = original;
   const error = new ConnectError(rawMessage, code, metadata, undefined, thrown);
   error.details = [
     encoded(create(ErrorDetailSchema, { reason: "outcomeUnknown", outcome: UNKNOWN })),
@@ -130,7 +132,7 @@ export function withoutDenial(method: DescMethod, thrown: unknown): unknown {
       (detail) => ("type" in detail ? detail.type : detail.desc.typeName) !== ErrorDetailSchema.typeName,
     ),
   ];
-  return error;
+  return withOriginOf(original, error);
 }
 
 /** The error of a call whose deadline has passed in an interceptor. */

@@ -8,6 +8,7 @@ import type { LogIndex } from "../../raft/core/types.js";
 import { codeOf } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
+import { withOriginOf } from "../../rpc/wire/error-metadata.js";
 import { parseJson } from "../../util/json.js";
 import { type FailureRow, rowOf } from "../failure-table.js";
 
@@ -46,7 +47,9 @@ export function callerError(thrown: unknown, { command, signal, isClosed }: Fail
   // `expose.authorize` may refuse with a code of its own.
   const code = reason === "permissionDenied" ? error.code : row.code;
   if (isRemoteOnly && outcome === "notApplied")
-    return Object.assign(new ConnectError(message, code, error.metadata), { details: error.details });
+    return Object.assign(withOriginOf(error, new ConnectError(message, code, error.metadata)), {
+      details: error.details,
+    });
   const issuesJson = databaseDetail(error)?.issuesJson;
   return new RaftNodeError(replicaCode(row, outcome === "notApplied"), message, {
     cause: issuesJson ? parseJson(issuesJson) : error,

@@ -26,6 +26,11 @@ export function withOwnMetadata(error: ConnectError): ConnectError {
   return copy;
 }
 
+/** Returns a client's rewording of an error, which counts as received if the original does. */
+export function withOriginOf(original: ConnectError, copy: ConnectError): ConnectError {
+  return Reflect.get(original, "isWireError") === true ? Object.assign(copy, { isWireError: true }) : copy;
+}
+
 function wasReceived(error: ConnectError): boolean {
   const mark: unknown = Reflect.get(error, "isWireError");
   if (typeof mark === "boolean") return mark;
