@@ -90,7 +90,7 @@ function describeProblem({
     return problem === "" ? stateName(state) : `${stateName(state)}: ${problem}`;
   if (mismatchedPeers.length > 0) return `bootstrapped differently than node ${mismatchedPeers.join(", ")}`;
   if (impairment !== "") return `cannot serve: ${impairment}`;
-  if (stuck !== undefined && leaderId !== 0n && mismatchedPeers.length === 0) return `stuck: ${stuck}`;
+  if (stuck !== undefined && leaderId !== 0n) return `stuck: ${stuck}`;
   const { divergedIndex = 0n, disputedIndex = 0n } = agreement ?? {};
   return divergedIndex > 0n || disputedIndex > 0n
     ? "its state differs from another replica's"

@@ -22,8 +22,9 @@ import {
   type UnaryResponse,
 } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
+import { DatabaseService } from "../../gen/service_pb.js";
 import { hasSideEffects, isIdempotent } from "../../protocol/retry-safety.js";
-import { ON_SILENCE, REPORTS_PROGRESS } from "../../rpc/dialing/peer-dialer.js";
+import { IS_RENEWAL, ON_SILENCE, REPORTS_PROGRESS } from "../../rpc/dialing/peer-dialer.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import type { Cancel } from "../../util/clock.js";
@@ -38,6 +39,7 @@ import { attemptFailure, callError, NotSent, statesOutcome, withoutDenial } from
 import type { NodeAffinity } from "./node-affinity.js";
 import { NodeMonitor } from "./node-monitor.js";
 import type { NodeTrouble } from "./node-watch.js";
+import { RenewalRoute } from "./renewal-route.js";
 import type { StreamOrigin } from "./stream-origin.js";
 import { troubleError, UnaryAttempts } from "./unary-attempts.js";
 
@@ -61,6 +63,7 @@ export class CallSender {
   readonly #nodes: KnownNodes;
   readonly #failover: Failover;
   readonly #monitor: NodeMonitor;
+  readonly #renewals = new RenewalRoute();
   #lastEndpoint: string | undefined;
 
   /** @param deadlineMs the deadline of calls that do not set one */
@@ -91,6 +94,7 @@ export class CallSender {
             this.#monitor.noteSilence(endpoint, silence);
             onTrouble("silent");
           });
+        if (isRenewal(method)) values?.set(IS_RENEWAL, true);
         const sent = transport.unary(
           method,
           attempt.signal,
@@ -101,6 +105,7 @@ export class CallSender {
         );
         const stop = this.#monitor.attempts.watch(endpoint, onTrouble);
         sent.then(stop, stop);
+        if (isRenewal(method)) this.#renewals.track(endpoint, sent);
         return sent;
       });
     try {
@@ -226,7 +231,7 @@ export class CallSender {
       return await this.#failover.run(plan, call, (transport, attempt, endpoint) => {
         const result = instead();
         if (result !== undefined) return result;
-        if (this.#needsProbe(call)) this.#monitor.requireReachable(endpoint);
+        if (this.#needsProbe(call) && !isRenewal(method)) this.#monitor.requireReachable(endpoint);
         this.#nodes.refreshWhenDue(endpoint, endpoint !== this.#lastEndpoint);
         this.#lastEndpoint = endpoint;
         wasSent = true;
@@ -243,6 +248,8 @@ export class CallSender {
   }
 
   #select(method: DescMethod, call: Call, candidates: readonly string[], limitMs: number): Promise<string> {
+    const proven = isRenewal(method) ? this.#renewals.begin() : undefined;
+    if (proven !== undefined && candidates.includes(proven)) return Promise.resolve(proven);
     if (call.affinity === undefined) return this.#monitor.select(candidates, limitMs);
     const ordered = call.affinity.order(method, candidates, this.#nodes.random);
     const { endpoint: former, problem } = call.affinity;
@@ -294,6 +301,10 @@ function delayed(delayMs: number, start: () => Cancel): Cancel {
     cancel = start();
   });
   return () => cancel();
+}
+
+function isRenewal(method: DescMethod): boolean {
+  return method === DatabaseService.method.renewLease;
 }
 
 function isBuiltInWrite(method: DescMethod): boolean {

@@ -25,7 +25,13 @@ import {
   TransportError,
 } from "../transport-errors.js";
 import { encodeInput } from "../wire/encode-input.js";
-import { NEEDS_RESPONSE_HEADERS, ON_SILENCE, type PeerDialer, REPORTS_PROGRESS } from "./peer-dialer.js";
+import {
+  IS_RENEWAL,
+  NEEDS_RESPONSE_HEADERS,
+  ON_SILENCE,
+  type PeerDialer,
+  REPORTS_PROGRESS,
+} from "./peer-dialer.js";
 import { RpcMetrics, type RpcMetricsView } from "./rpc-metrics.js";
 
 export interface Http2DialerOptions {
@@ -73,6 +79,7 @@ export class Http2Dialer implements PeerDialer {
   #newest: string | undefined;
   readonly #closing = new Set<Promise<void>>();
   #closed = false;
+  #hasRenewed = false;
   #cancelIdleCheck: Cancel | undefined;
 
   constructor(options: Http2DialerOptions) {
@@ -182,7 +189,11 @@ export class Http2Dialer implements PeerDialer {
             onSilence === undefined
               ? call
               : (bytes > MAX_SHARED_BYTES ? uploads : session).keepOpenFor(call, onSilence);
-          if (values?.get(NEEDS_RESPONSE_HEADERS) === true || !isBuiltIn(method)) {
+          const isRenewal = values?.get(IS_RENEWAL) === true;
+          this.#hasRenewed ||= isRenewal;
+          // A node reads the shared stream in order, and pauses it under overload.
+          const mustOvertake = isRenewal && hasCalls(rpcs, method.name);
+          if (mustOvertake || values?.get(NEEDS_RESPONSE_HEADERS) === true || !isBuiltIn(method)) {
             // Large requests have their own session, for the reason given in ExchangeBySize.
             const bytes = encodeInput(method.input, input).length;
             const separate = bytes > MAX_SHARED_BYTES ? plainUploads : plain;
@@ -226,10 +237,10 @@ export class Http2Dialer implements PeerDialer {
     });
   }
 
-  /** Whether the client follows a view on some node, and waits for nothing else at this address. */
+  /** Whether the client follows a view on some node or renews leases, and waits for nothing else at this address. */
   #isAtRest({ usage, rpcs }: Pick<Dialled, "usage" | "rpcs">): boolean {
-    if (usage.streams > usage.reporting) return false;
-    return [...this.#dialled.values()].some((any) => any.usage.reporting > 0) && !hasCalls(rpcs);
+    if (usage.streams > usage.reporting || hasCalls(rpcs)) return false;
+    return this.#hasRenewed || [...this.#dialled.values()].some((any) => any.usage.reporting > 0);
   }
 
   #scheduleIdleCheck(): Cancel | undefined {
@@ -266,8 +277,8 @@ export class Http2Dialer implements PeerDialer {
   }
 }
 
-function hasCalls(rpcs: Dialled["rpcs"]): boolean {
-  return [...rpcs.values()].some(({ inFlight }) => inFlight > 0);
+function hasCalls(rpcs: Dialled["rpcs"], exceptMethod?: string): boolean {
+  return [...rpcs].some(([method, { inFlight }]) => inFlight > 0 && method !== exceptMethod);
 }
 
 function sourceOf(session: Http2Session): StreamSource {

@@ -23,3 +23,6 @@ export const ON_SILENCE = createContextKey<SilenceListener | undefined>(undefine
 
 /** @internal Set on a stream whose server sends something every few seconds, so that it needs no frequent PINGs. */
 export const REPORTS_PROGRESS = createContextKey(false, { description: "reports progress" });
+
+/** @internal Set on the renewal of a lease. It must not wait behind other calls, and is repeated so often that it replaces frequent PINGs. */
+export const IS_RENEWAL = createContextKey(false, { description: "is renewal" });
