@@ -1,9 +1,9 @@
 // `npm run example` runs three nodes and three brokers of examples/placement-center in a temporary folder. It kills a broker and
-// the leader, and checks after each step that the live brokers share the partitions.
+// the leader, freezes another broker, and checks after each step that the live brokers share the partitions.
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
@@ -85,8 +85,9 @@ async function until(goal, isReached) {
 
 /** Returns the partitions that a broker holds according to its own output. */
 function heldBy({ output }) {
+  const sincePause = output.split("has stopped serving").at(-1);
   const latest = new Map(
-    Array.from(output.matchAll(/^(\S+) (is on|has left) broker/gm), (match) => match.slice(1)),
+    Array.from(sincePause.matchAll(/^(\S+) (is on|has left) broker/gm), (match) => match.slice(1)),
   );
   return [...latest.keys()].filter((name) => latest.get(name) === "is on").sort();
 }
@@ -101,6 +102,24 @@ async function showPartitions(brokers, topics) {
   });
   for (const broker of brokers)
     console.log(`  ${broker.name} holds ${heldBy(broker).join(" ") || "nothing"}`);
+}
+
+async function freeze(broker, storage, others, topics) {
+  const countWrites = () => readFileSync(join(folder, storage), "utf8").split("\n").length - 1;
+  console.log(`Freeze ${broker.name}, and wait until its lease expires.`);
+  broker.child.kill("SIGSTOP");
+  await showPartitions(others, topics);
+
+  const before = countWrites();
+  console.log(
+    `Wake ${broker.name}, which has made ${before} writes, and still has its copy of the partitions.`,
+  );
+  broker.child.kill("SIGCONT");
+  await until(`${broker.name} to exit`, () => broker.child.exitCode !== null);
+  const late = countWrites() - before;
+  if (late > 1) throw new Error(`${broker.name} has made ${late} writes without a lease`);
+  const exception = late === 0 ? "" : " but the write in which it froze, which the storage must fence";
+  console.log(`  ${broker.name} has served nothing${exception}, and has exited`);
 }
 
 async function runSteps() {
@@ -121,7 +140,9 @@ async function runSteps() {
   const nodes = endpoints.map((address, at) =>
     start(`node ${address}`, "main.mjs", { ...env, ADVERTISE: address, DATA_DIR: `data-${at}` }),
   );
-  const brokers = ["1", "2", "3"].map((ID) => start(`broker ${ID}`, "broker.mjs", { ...env, ID }));
+  const brokers = ["1", "2", "3"].map((ID) =>
+    start(`broker ${ID}`, "broker.mjs", { ...env, ID, STORAGE: `writes-${ID}` }),
+  );
   await until("the brokers to start", () =>
     brokers.every(({ output }) => output.includes("has 0 partitions")),
   );
@@ -132,7 +153,7 @@ async function runSteps() {
   await placement.createTopic({ name: "orders", partitions: PARTITIONS });
   await showPartitions(brokers, ["orders"]);
 
-  console.log("Kill broker 3, and wait until its session expires.");
+  console.log("Kill broker 3, and wait until its lease expires.");
   await brokers.pop().kill();
   await showPartitions(brokers, ["orders"]);
 
@@ -150,6 +171,10 @@ async function runSteps() {
   console.log("Delete the topic orders.");
   await connectDatabase(options).commands.deleteTopic({ name: "orders" });
   await showPartitions(brokers, ["payments"]);
+
+  if (process.platform === "win32")
+    console.log("Windows has no signal that freezes a broker, so that step is left out.");
+  else await freeze(brokers.pop(), "writes-2", brokers, ["payments"]);
   console.log("After each step, exactly one live broker held each partition.");
   return 0;
 }

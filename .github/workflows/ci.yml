@@ -70,7 +70,7 @@ jobs:
           # .ci/run installs the newest version beside the oldest.
           node-version: "20"
           cache: npm
-      - run: sudo apt-get update && sudo apt-get install -y zsh fish
+      - run: sudo apt-get update && sudo apt-get install -y zsh fish python3-venv
       - run: .ci/run ${{ matrix.steps }}
         env:
           CHROMIUM: /usr/bin/google-chrome

@@ -1,7 +1,6 @@
 // Compares the cost of the commands of examples/placement-center at two sizes. One node of each size runs, and they take turns.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { machine } from "../../examples/placement-center/machine.js";
 import { embedRaftNode } from "../../src/index.js";
 import { ownSettings, serveCalls } from "../bench-process.js";
 import { median, type Report } from "../report.js";
@@ -54,7 +53,10 @@ export async function measureExample(
 }
 
 export async function runExampleNode(): Promise<void> {
-  const { commands, queries } = await embedRaftNode({ ...ownSettings<NodeSettings>().node, machine });
+  // The brokers renew nothing, which would count as the cost of the commands. The machine reads this when it is loaded.
+  process.env["BROKER_TIMEOUT_MS"] = "86400000";
+  const { machine } = await import("../../examples/placement-center/machine.js");
+  const { commands, leases, read } = await embedRaftNode({ ...ownSettings<NodeSettings>().node, machine });
   let topics = 0;
   const createTopic = (partitions: number) =>
     commands.createTopic({ name: `orders-${topics++}`, partitions }, PATIENT);
@@ -77,8 +79,8 @@ export async function runExampleNode(): Promise<void> {
     async cost({ command }) {
       if (command === "reassign-batch") {
         // The brokers of all rounds die together, so that none inherits partitions, and the batches are equally full.
-        const dying = (await queries.brokers()).filter(({ id }) => id <= DEAD_BROKERS);
-        for (const { id, epoch } of dying) await commands.expireBroker({ id, epoch });
+        const dying = await read(({ state }) => [...state.brokers.range({ end: DEAD_BROKERS + 1 })]);
+        for (const [id, { epoch }] of dying) await (await leases.brokers.hold(id, epoch)).release();
       }
       const beforeMs = processCpuMs();
       await inParallel(1, Array(CALLS[command]).keys(), calls[command]);

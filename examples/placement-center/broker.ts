@@ -1,58 +1,43 @@
-// A broker: it registers, sends heartbeats, and follows its partitions. The clients handle the failures of single nodes.
+// A broker: it registers, and serves its partitions while it holds its lease. The client handles the failures of nodes.
 
-import { readFileSync } from "node:fs";
-import { setTimeout as sleep } from "node:timers/promises";
-import { Code, ConnectError, createClient } from "@connectrpc/connect";
-import { clusterTransport, connectDatabase } from "raft-node/client";
-import { PlacementService } from "./gen/placement_pb.js";
+import { appendFileSync, readFileSync } from "node:fs";
+import { connectDatabase, type HeldLease, RaftNodeError } from "raft-node/client";
 import type { machine } from "./machine.js";
 
-const {
-  ID = "1",
-  ENDPOINTS = "127.0.0.1:7001",
-  HEARTBEAT_MS = "1000",
-  CLUSTER_ID,
-  CA_FILE,
-  TOKEN,
-} = process.env;
-/** `NotFound` means that the session has expired, and that the partitions belong to other brokers. */
-const FATAL = [Code.NotFound, Code.InvalidArgument, Code.Unauthenticated, Code.PermissionDenied];
-
+const { ID = "1", ENDPOINTS = "127.0.0.1:7001", CLUSTER_ID, CA_FILE, TOKEN: token, STORAGE } = process.env;
 const tls = CA_FILE ? { ca: readFileSync(CA_FILE) } : undefined;
-const options = { endpoints: ENDPOINTS, clusterId: CLUSTER_ID, tls, token: TOKEN, deadlineMs: 60_000 };
-const client = createClient(PlacementService, clusterTransport(options));
-const db = connectDatabase<typeof machine>(options);
-
-/** No session expires while the placement center is down, so the broker outlasts an outage of any length. */
-async function persist<T>(work: () => Promise<T>): Promise<T> {
-  for (; ; await sleep(Number(HEARTBEAT_MS))) {
-    try {
-      return await work();
-    } catch (error) {
-      if (!(error instanceof ConnectError) || FATAL.includes(error.code)) throw error;
-      console.error(`broker ${ID} will retry: ${error.message}`);
-    }
-  }
-}
-
-const session = await persist(() => client.registerBroker({ id: Number(ID), address: `broker-${ID}:9092` }));
+const db = connectDatabase<typeof machine>({ endpoints: ENDPOINTS, clusterId: CLUSTER_ID, tls, token });
+const stop = new AbortController();
+const patient = { deadlineMs: Number.POSITIVE_INFINITY, signal: stop.signal };
+const session = await db.commands.registerBroker({ id: Number(ID), address: `broker-${ID}:9092` }, patient);
+process.once("SIGTERM", () => stop.abort());
 console.log(`broker ${ID} registered with epoch ${session.epoch}`);
 
-async function sendHeartbeats(): Promise<never> {
-  for (let count = 1; ; count += 1) {
-    await persist(() => client.heartbeat(session));
-    if (count % 10 === 0) console.log(`broker ${ID} has sent ${count} heartbeats`);
-    await sleep(Number(HEARTBEAT_MS));
-  }
-}
-
-async function followPartitions(): Promise<void> {
-  const view = await db.views.ofBroker(session, { deadlineMs: Number.POSITIVE_INFINITY });
+async function serve(lease: HeldLease, signal: AbortSignal): Promise<void> {
+  const view = await db.views.ofBroker(session, { ...patient, signal });
+  const work = setInterval(() => {
+    // A process that was frozen sees the signal too late, so each write checks the lease.
+    for (const [key, { epoch = 0n }] of view.tables.partitions)
+      if (STORAGE && lease.remainingMs > 0)
+        appendFileSync(STORAGE, `${key.join("/")} ${epoch} ${session.epoch}\n`);
+  }, 100);
   for await (const { rows } of view) {
     for (const { key, deleted } of rows)
       console.log(`${key.join("/")} ${deleted ? "has left" : "is on"} broker ${ID}`);
     console.log(`broker ${ID} has ${view.tables.partitions.size} partitions`);
   }
+  clearInterval(work);
+  console.log(`broker ${ID} has stopped serving`);
 }
 
-await Promise.all([sendHeartbeats(), followPartitions()]);
+let lease: HeldLease | undefined;
+while (!stop.signal.aborted) {
+  try {
+    // This waits out an outage. If the lease has ended, it throws, and the broker exits.
+    lease = await db.leases.brokers.hold(session.id, session.epoch, patient);
+    await serve(lease, AbortSignal.any([lease.signal, stop.signal]));
+  } catch (error) {
+    if (!(error instanceof RaftNodeError && error.code === "aborted")) throw error;
+  }
+}
+await lease?.release();

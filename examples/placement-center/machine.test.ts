@@ -2,15 +2,14 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type HeartbeatTracker, RaftNodeError } from "raft-node";
+import { RaftNodeError } from "raft-node";
 import { simulate, type TestReplica, testCluster, type WorkloadContext } from "raft-node/testing";
-import { balancePartitions, expireSilentBrokers } from "./failover.js";
+import { balancePartitions } from "./failover.js";
 import { machine, type Tables } from "./machine.js";
 import { type Update, watch } from "./watch.js";
 
 type Node = TestReplica<typeof machine>;
 
-const TIMEOUT_MS = 3_000;
 const { signal } = new AbortController();
 
 /** Starts a cluster in which two brokers have 1,500 partitions each, which is three batches. */
@@ -21,6 +20,11 @@ async function startCluster(onOpen: (node: Node) => void = () => {}) {
   const two = await leader.commands.registerBroker({ id: 2, address: "two:9092" });
   for (const name of ["a", "b", "c"]) await leader.commands.createTopic({ name, partitions: 1_000 });
   return { cluster, leader, one, two };
+}
+
+async function release(node: Node, { id, epoch }: { id: number; epoch: bigint }): Promise<void> {
+  const lease = await node.leases.brokers.hold(id, epoch);
+  await lease.release();
 }
 
 /** Returns the placements that a stream sends until it is next complete. */
@@ -38,19 +42,16 @@ async function loadsOn(node: Node): Promise<Record<string, number>> {
 }
 
 test("a silent broker's partitions move exactly once, even if the leader is partitioned", async () => {
-  const heartbeats = new Map<bigint, HeartbeatTracker>();
-  const { cluster, leader, one } = await startCluster((node) => {
-    heartbeats.set(node.id, expireSilentBrokers(node, TIMEOUT_MS));
-    balancePartitions(node);
-  });
+  const { cluster, leader, one } = await startCluster(balancePartitions);
+  const follower = cluster.nodes.find(({ id }) => id !== leader.id);
   const after = leader.raft.applied;
 
-  for (let second = 0; second < 10; second += 1) {
-    if (second === 2) cluster.partition([leader.id]);
-    if (second === 8) cluster.heal();
-    heartbeats.get((await cluster.leader()).id)?.record(one.epoch);
-    await cluster.tick(10);
-  }
+  await follower?.leases.brokers.hold(one.id, one.epoch);
+  await cluster.tick(90);
+  cluster.partition([leader.id]);
+  await cluster.tick(150);
+  cluster.heal();
+  await cluster.tick(20);
 
   const moved: number[] = [];
   for await (const { command, rows } of leader.changes({ after, until: leader.raft.applied }))
@@ -61,7 +62,7 @@ test("a silent broker's partitions move exactly once, even if the leader is part
 
 test("a new leader finishes a failover", async () => {
   const { cluster, leader, two } = await startCluster();
-  await leader.commands.expireBroker(two);
+  await release(leader, two);
   await leader.commands.moveBatch();
   cluster.crash(leader.id);
 
@@ -73,7 +74,7 @@ test("a new leader finishes a failover", async () => {
 test("a partition's epoch grows with every move, also back to an earlier owner and under a new leader", async () => {
   const { cluster, leader, one } = await startCluster(balancePartitions);
   const before = leader.state.partitions.get(["a", 0]);
-  await leader.commands.expireBroker(one);
+  await release(leader, one);
   await cluster.tick(20);
   const away = leader.state.partitions.get(["a", 0]);
   cluster.crash(leader.id);
@@ -90,7 +91,7 @@ test("brokers that return one after the other get their share, and Watch names t
   const { cluster, leader, one, two } = await startCluster(balancePartitions);
   const stream = watch(leader, { brokerId: 2 }, signal);
   await receive(stream);
-  for (const session of [one, two]) await leader.commands.expireBroker(session);
+  for (const session of [one, two]) await release(leader, session);
   for (const id of [1, 2, 3, 4, 5, 6]) {
     await leader.commands.registerBroker({ id, address: `new-${id}:9092` });
     await cluster.tick(10);
@@ -160,11 +161,10 @@ for (const seed of [1, 2, 3])
       onOpen(node) {
         nodes.set(node.id, node);
         balancePartitions(node);
-        const heartbeats = expireSilentBrokers(node, TIMEOUT_MS);
         node.whileLeader(async ({ sleep }) => {
           for (; ; await sleep(1_000))
-            for (const [id, { epoch }] of node.state.brokers.range())
-              if (brokers.has(id)) heartbeats.record(epoch);
+            for (const [id, { epoch }] of [...node.state.brokers.range()])
+              if (brokers.has(id)) node.leases.brokers.renew(id, epoch).catch(() => {});
         });
       },
       async workload(context) {
@@ -172,7 +172,7 @@ for (const seed of [1, 2, 3])
         const [id, name] = [random.int(1, 8), `topic-${random.int(0, 9)}`];
         if (step === steps - 1) {
           // No fault begins after the last step has, so the cluster settles during this sleep.
-          await sleep(20_000);
+          await sleep(30_000);
           const newest = [...nodes.values()].reduce((a, b) => (b.raft.applied > a.raft.applied ? b : a));
           // The faults have made the brokers load again, which would hide a missed move. A new broker causes some more.
           await newest.commands.createTopic({ name: "last", partitions: 20 });

@@ -9,11 +9,11 @@ import {
   type WritableTables,
 } from "raft-node";
 import {
-  BrokerSessionSchema,
   CreateTopicRequestSchema,
   DeleteTopicRequestSchema,
   RegisterBrokerRequestSchema,
 } from "./gen/placement_pb.js";
+import { atLeastOneSecond, expireBroker, formerOwner } from "./older-releases.js";
 
 interface Owner {
   brokerId: number;
@@ -29,14 +29,15 @@ const MAX_BROKERS = 1_000;
 const MAX_PARTITIONS = 1_000;
 const MAX_NAME_LENGTH = 249;
 const BATCH_SIZE = 500;
+const TTL_MS = atLeastOneSecond(Number(process.env["BROKER_TIMEOUT_MS"] ?? 10_000));
 
 const tables = {
-  brokers: table<number, { id: number; address: string; epoch: bigint }>(),
-  /** Only nodes of 0.7.0 read `formerId`, to tell a broker that it has lost the partition. */
-  partitions: table<[topic: string, partition: number], Assignment & { formerId?: number }>().index(
-    "byOwner",
-    ["brokerId", "brokerAddress"],
-  ),
+  /** Each row is a lease. It keeps its TTL, because its broker still counts on that when the setting is lowered. */
+  brokers: table<number, { id: number; address: string; epoch: bigint; ttlMs?: number }>(),
+  partitions: table<[topic: string, partition: number], Assignment>().index("byOwner", [
+    "brokerId",
+    "brokerAddress",
+  ]),
   /** The number of partitions of each owner, including the brokers that have died or changed their address. */
   loads: table<[brokerId: number, brokerAddress: string], number>(),
 };
@@ -60,19 +61,12 @@ export const machine = defineDatabase({
         const former = state.brokers.get(id);
         if (!former && state.brokers.count() >= MAX_BROKERS)
           return reject("resourceExhausted", `the cluster already has ${MAX_BROKERS} brokers`);
-        if (former && former.address !== address) endSession(state, former);
-        state.brokers.put(id, { id, address, epoch: index });
+        if (former && former.address !== address) ensureLoad(state, former);
+        state.brokers.put(id, { id, address, epoch: index, ttlMs: TTL_MS });
         return { id, epoch: index };
       },
     },
-    // The epoch makes a late or repeated expiry harmless, even if it comes from a former leader.
-    expireBroker: {
-      input: BrokerSessionSchema,
-      apply(state, { id, epoch }) {
-        const broker = state.brokers.get(id);
-        return broker?.epoch === epoch && endSession(state, broker);
-      },
-    },
+    expireBroker,
     createTopic: {
       input: CreateTopicRequestSchema,
       apply(state, { name, partitions }, { index, reject }) {
@@ -117,16 +111,16 @@ export const machine = defineDatabase({
             .range({ prefix: [brokerId, brokerAddress], limit: move.limit }),
         ];
         for (const [key] of batch)
-          state.partitions.put(key, { ...pickOwner(state, move.to), epoch: index, formerId: brokerId });
+          state.partitions.put(key, { ...pickOwner(state, move.to), epoch: index, ...formerOwner(brokerId) });
         addLoad(state, move.from, -batch.length);
         // The owner has no partition left, whatever its count says.
         if (batch.length < move.limit) state.loads.delete([brokerId, brokerAddress]);
       },
     },
   },
+  // A broker can have too many partitions for one transaction, so `onEnd` leaves them to `moveBatch`.
+  leases: { brokers: { ttlMs: TTL_MS, onEnd: (state, { value }) => ensureLoad(state, value) } },
   queries: {
-    broker: ({ brokers }, id: number) => brokers.get(id),
-    brokers: ({ brokers }) => Array.from(brokers.range(), ([, broker]) => broker),
     isBalanced: (state) => nextMove(state) === undefined,
     owners: ({ partitions }, keys: [string, number][]) => keys.map((key) => partitions.get(key)),
   },
@@ -177,9 +171,8 @@ function pickOwner(state: State, candidates: Load[]): Owner {
   return least.owner;
 }
 
-function endSession(state: State, { id, address }: { id: number; address: string }): boolean {
+function ensureLoad(state: State, { id, address }: { id: number; address: string }): void {
   addLoad(state, { brokerId: id, brokerAddress: address }, 0);
-  return state.brokers.delete(id);
 }
 
 /** A failover finds owners by their counts. So one that has partitions gets a count, even if an operator's write has made it wrong. */

@@ -3,13 +3,14 @@
 import { inspect } from "node:util";
 import { embedRaftNode, runUntilSignal } from "raft-node";
 import { balancePartitions } from "./failover.js";
-import { fixedIdOptions } from "./fixed-id.js";
 import { BrokerSessionSchema, PlacementService } from "./gen/placement_pb.js";
 import { machine } from "./machine.js";
+import { fixedIdOptions } from "./older-releases.js";
 import { placementRoutes } from "./service.js";
 
 const { ADDRESSES, ADVERTISE = "", DATA_DIR = "", LISTEN, HTTP, TLS_DIR, TOKENS_FILE } = process.env;
-const { CLUSTER_ID = "brokers", BROKER_TIMEOUT_MS = "10000" } = process.env;
+const { CLUSTER_ID = "brokers" } = process.env;
+const BROKER_CALLS = ["command registerBroker", "lease brokers", "view ofBroker"];
 
 const log = (level: string) => (fields: object, message: string) =>
   console.error(new Date().toISOString(), level, message, inspect(fields, { breakLength: Infinity }));
@@ -33,17 +34,14 @@ const replica = await embedRaftNode({
   logger: { debug() {}, info: log("info"), warn: log("warn"), error: log("error") },
   machine,
   expose: {
-    commands: ["deleteTopic"],
+    commands: ["registerBroker", "deleteTopic"],
+    leases: ["brokers"],
     views: { ofBroker: { input: BrokerSessionSchema } },
-    authorize({ kind, name, caller }) {
-      if (kind === "view" && name === "ofBroker") return true;
-      return (
-        kind === "command" && name === "deleteTopic" && (!TOKENS_FILE || caller?.roles.includes("admin"))
-      );
-    },
+    authorize: ({ kind, name, caller }) =>
+      BROKER_CALLS.includes(`${kind} ${name}`) || !TOKENS_FILE || caller?.roles.includes("admin"),
   },
   onOpen: balancePartitions,
-  routes: (replica) => placementRoutes(replica, Number(BROKER_TIMEOUT_MS)),
+  routes: placementRoutes,
 });
 console.log(`node ${replica.node.id} listens on port ${replica.address.port}`);
 await runUntilSignal(replica);

@@ -1,18 +1,13 @@
-// The Connect service. Commands and queries work on every node, so only heartbeats have to be forwarded to the leader.
+// An own Connect service, for callers that should know nothing of the database behind it.
 
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { commandOptions, forwardToLeader, type MachineGroup, RaftNodeError } from "raft-node";
-import { expireSilentBrokers } from "./failover.js";
 import { PlacementService } from "./gen/placement_pb.js";
 import type { machine } from "./machine.js";
 import { watch } from "./watch.js";
 
-export function placementRoutes(
-  replica: MachineGroup<typeof machine>,
-  brokerTimeoutMs: number,
-): (router: ConnectRouter) => void {
-  const { commands, queries } = replica;
-  const heartbeats = expireSilentBrokers(replica, brokerTimeoutMs);
+export function placementRoutes(replica: MachineGroup<typeof machine>): (router: ConnectRouter) => void {
+  const { commands, leases } = replica;
   return (router) =>
     router.service(PlacementService, {
       registerBroker: (broker, context) => commands.registerBroker(broker, commandOptions(context)),
@@ -27,15 +22,11 @@ export function placementRoutes(
           retryIfBusy(error);
         }
       },
+      // `renew` works on every node, but a leader of 0.8.0 hears only a forwarded heartbeat.
       ...forwardToLeader(replica, PlacementService, {
         async heartbeat({ id, epoch }, { signal }) {
-          // The heartbeat counts even if the query is slow. One of an expired session has no effect.
-          heartbeats.record(epoch);
-          // The local read does not wait for commands in flight. Only a linearizable one can prove that the session is gone.
-          for (const consistency of ["serializable", "linearizable"] as const)
-            if ((await queries.broker(id, { signal, consistency }).catch(retryIfBusy))?.epoch === epoch)
-              return {};
-          throw new ConnectError("the session has expired: register again", Code.NotFound);
+          await leases.brokers.renew(id, epoch, { signal }).catch(retryIfBusy);
+          return {};
         },
       }),
     });

@@ -1,10 +1,9 @@
 // Serves a view as the RPC Watch, for brokers that do not use `connectDatabase`. It holds no copy of their partitions.
 
 import type { Assignment, PlacementReplica } from "./machine.js";
+import { RESTART_CURSOR } from "./older-releases.js";
 
 const DELETED: Assignment = { brokerId: 0, brokerAddress: "", epoch: 0n };
-/** Nodes of 0.7.0 resume from a cursor. This one is beyond every log, so they start again instead. */
-const INCOMPLETE = { index: 0n, cursor: { index: 2n ** 64n - 1n } };
 
 export interface Update {
   reset: boolean;
@@ -29,6 +28,6 @@ export async function* watch(
       const { brokerId, brokerAddress, epoch } = value ?? owners[next++] ?? DELETED;
       return { topic, partition, brokerId, brokerAddress, epoch };
     });
-    yield { reset, placements, ...(isComplete ? { index } : INCOMPLETE) };
+    yield { reset, placements, ...(isComplete ? { index } : { index: 0n, cursor: RESTART_CURSOR }) };
   }
 }

@@ -15,9 +15,9 @@ import { PROJECT_ROOT } from "../../support/source-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TestProcess } from "../../support/test-process.js";
 import { runOk } from "../support.js";
-import { connect, eventually, installExample, nodeVariables, run } from "./support.js";
+import { connect, eventually, installExample, LANGUAGES, nodeVariables, run, runBroker } from "./support.js";
 
-async function startNodes() {
+async function startNodes(timeoutMs: number) {
   const [folder, ports] = await Promise.all([installExample(), freePorts(6)]);
   const addresses = ports.slice(0, 3).map((port) => `127.0.0.1:${port}`);
   return Promise.all(
@@ -25,7 +25,7 @@ async function startNodes() {
       const env = {
         ...nodeVariables(address, addresses),
         HTTP: `127.0.0.1:${ports[at + 3]}`,
-        BROKER_TIMEOUT_MS: "6000",
+        BROKER_TIMEOUT_MS: `${timeoutMs}`,
       };
       /** Resolves once the node votes. */
       const start = async () => {
@@ -51,7 +51,7 @@ async function startNodes() {
 }
 
 test("a dead broker's partitions move exactly once even if the leader is killed", async () => {
-  const nodes = await startNodes();
+  const nodes = await startNodes(6_000);
   const leaderId = await eventually(async () => {
     const { leaderId: id = 0n } = (await nodes[0]?.metrics.metrics({})) ?? {};
     expect(id).not.toBe(0n);
@@ -112,11 +112,11 @@ test("a dead broker's partitions move exactly once even if the leader is killed"
 });
 
 test("the broker keeps its session and its subscription while each node in turn is killed, and one loses its disk", async () => {
-  const nodes = await startNodes();
+  const nodes = await startNodes(10_000);
   const folder = nodes[0]?.folder ?? "";
   const ENDPOINTS = nodes.map(({ address }) => address).join();
-  const broker = run(folder, ["broker.mjs"], { ENDPOINTS, HEARTBEAT_MS: "50" });
-  await broker.says(/has sent 10 heartbeats/);
+  const broker = run(folder, ["broker.mjs"], { ENDPOINTS });
+  await broker.says(/has 0 partitions/);
   // This program does not close its transport, and has to exit anyway.
   const createTopic = `
     import { createClient } from "@connectrpc/connect";
@@ -124,7 +124,6 @@ test("the broker keeps its session and its subscription while each node in turn 
     import { PlacementService } from "./gen/placement_pb.mjs";
     const transport = clusterTransport({ endpoints: process.env.ENDPOINTS, deadlineMs: 60_000 });
     await createClient(PlacementService, transport).createTopic({ name: process.env.TOPIC, partitions: 1 });`;
-  const reports = (): number => broker.stdout.split("heartbeats").length;
 
   for (const { id, child, start, dataDir } of nodes) {
     await child.kill();
@@ -136,12 +135,34 @@ test("the broker keeps its session and its subscription while each node in turn 
     });
     expect(await creation.finished).toMatchObject({ status: 0, stderr: "" });
     await broker.says(new RegExp(`topic-${id}/0`));
-    await expect.poll(reports).toBeGreaterThan(reports());
     await start();
   }
   expect(broker.stdout.match(/^topic.*/gm)).toEqual(nodes.map(({ id }) => `topic-${id}/0 is on broker 1`));
   expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
 });
+
+test.for(LANGUAGES)(
+  "the partitions of a broker in %s move on SIGTERM, long before its lease would expire",
+  async (language) => {
+    const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
+    const ENDPOINTS = `127.0.0.1:${port}`;
+    run(folder, ["main.mjs"], { ...nodeVariables(ENDPOINTS), BROKER_TIMEOUT_MS: "600000" });
+    const leaving = runBroker(language, folder, { ENDPOINTS, ID: "1" });
+    await leaving.says(/has 0 partitions/);
+    await createClient(PlacementService, connect(ENDPOINTS)).createTopic({
+      name: "orders",
+      partitions: 1_000,
+    });
+    const staying = runBroker(language, folder, { ENDPOINTS, ID: "2" });
+    for (const broker of [leaving, staying]) await broker.says(/has 500 partitions/);
+
+    expect(await leaving.stop()).toMatchObject({
+      status: 0,
+      stdout: expect.stringMatching(/stopped serving\n$/),
+    });
+    await staying.says(/has 1000 partitions/);
+  },
+);
 
 test("a node with ID and MEMBERS keeps its id and its placements when it gets ADDRESSES", async () => {
   const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
@@ -187,8 +208,11 @@ test("a node with certificates and tokens serves only a broker that has a token,
     /listens on port/,
   );
 
-  await run(folder, ["broker.mjs"], { ...env, TOKEN }).says(/has 0 partitions/);
-  await run(folder, ["broker.mjs"], env).says(/unauthenticated/);
+  for (const language of LANGUAGES) {
+    await runBroker(language, folder, { ...env, TOKEN }).says(/has 0 partitions/);
+    const { status, stderr } = await runBroker(language, folder, env).finished;
+    expect([status, stderr]).toEqual([1, expect.stringMatching(/unauthenticated/i)]);
+  }
 
   const deleteWith = (token: string | undefined) => {
     const db = connectDatabase<typeof machine>({ endpoints: env.ENDPOINTS, tls: { ca }, token });
@@ -237,6 +261,8 @@ test("npm run example checks its steps, and leaves no files", async () => {
   });
   onTestFinished(() => example.kill());
   expect(await example.finished).toMatchObject({ status: 0, stderr: "" });
-  expect(example.stdout).toMatch(/Kill the leader.*broker 2 holds orders/s);
+  expect(example.stdout).toMatch(
+    /Kill the leader.*broker 2 holds orders.*Freeze broker 2.*has served nothing/s,
+  );
   expect(readdirSync(TMPDIR)).toEqual([]);
 });

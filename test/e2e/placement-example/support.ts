@@ -1,14 +1,21 @@
 // Installs examples/placement-center, and runs its programs.
 
-import { mkdirSync, symlinkSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import { existsSync, mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import type { Transport } from "@connectrpc/connect";
 import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
 import { build } from "esbuild";
-import { expect, onTestFinished } from "vitest";
+import { expect, onTestFailed, onTestFinished } from "vitest";
 import { PROJECT_ROOT } from "../../support/source-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TestProcess } from "../../support/test-process.js";
+
+/** An interpreter with the example's requirements.txt. Without it, the broker in Python is not tested. */
+const { EXAMPLE_PYTHON = "" } = process.env;
+
+export type Language = "TypeScript" | "Python";
+export const LANGUAGES: readonly Language[] = EXAMPLE_PYTHON ? ["TypeScript", "Python"] : ["TypeScript"];
 
 /** Compiles the example into a project of its own, which uses the built package. */
 export async function installExample(checkout = PROJECT_ROOT): Promise<string> {
@@ -33,10 +40,26 @@ export async function installExample(checkout = PROJECT_ROOT): Promise<string> {
   return folder;
 }
 
-export function run(folder: string, args: string[], env: NodeJS.ProcessEnv): TestProcess {
-  const child = new TestProcess(process.execPath, args, { cwd: folder, env });
+export function run(
+  folder: string,
+  args: string[],
+  env: NodeJS.ProcessEnv,
+  program = process.execPath,
+): TestProcess {
+  const child = new TestProcess(program, args, { cwd: folder, env });
   onTestFinished(() => child.kill());
+  onTestFailed(() => console.log(`--- ${args.at(-1)}\n${child.stdout.slice(-1_000)}${child.stderr}`));
   return child;
+}
+
+export function runBroker(language: Language, folder: string, env: NodeJS.ProcessEnv): TestProcess {
+  if (language === "TypeScript") return run(folder, ["broker.mjs"], env);
+  if (!existsSync(join(folder, "service_pb2.py"))) {
+    const flags = ["-Inode_modules/raft-node/proto", "--python_out=.", "--grpc_python_out=."];
+    execFileSync(EXAMPLE_PYTHON, ["-m", "grpc_tools.protoc", ...flags, "service.proto"], { cwd: folder });
+  }
+  const file = join(PROJECT_ROOT, "examples/placement-center/broker.py");
+  return run(folder, [file], { ...env, PYTHONPATH: folder }, EXAMPLE_PYTHON);
 }
 
 /** Returns the variables of the node at `address`. Its data folder is relative to the project. */

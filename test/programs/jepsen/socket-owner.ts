@@ -12,10 +12,12 @@ export interface Endpoint {
 
 /** The proxies listen on IPv4 only. */
 const TABLE = "/proc/net/tcp";
+const IPV6_TABLE = "/proc/net/tcp6";
 
 const READER = `
   const { parentPort } = require("node:worker_threads");
-  parentPort.on("message", (path) => parentPort.postMessage(require("node:fs").readFileSync(path, "utf8")));
+  const rowsOf = (path) => require("node:fs").readFileSync(path, "utf8").replace(/.*/, "");
+  parentPort.on("message", (paths) => parentPort.postMessage(paths.map(rowsOf).join("")));
 `;
 
 /** Without this table, connections have no known owner and links cannot be told apart. */
@@ -29,8 +31,14 @@ export function canFindOwners(): boolean {
  */
 export class SocketOwners {
   readonly #reader = new Worker(READER, { eval: true });
+  readonly #tables = [TABLE];
   #lastRead: Promise<unknown> = Promise.resolve();
   #nextRead: Promise<ReadonlyMap<string, string>> | undefined;
+
+  /** `dualStack` also finds callers that reach IPv4 from IPv6 sockets, as grpcio does. It costs a second read. */
+  constructor({ dualStack = false } = {}) {
+    if (dualStack && existsSync(IPV6_TABLE)) this.#tables.push(IPV6_TABLE);
+  }
 
   /** Returns the one of `pids` that owns the socket bound to `port` and connected to `peer`, if any. */
   async ownerOf(port: number, peer: Endpoint, pids: readonly number[]): Promise<number | undefined> {
@@ -47,7 +55,7 @@ export class SocketOwners {
   #inodes(): Promise<ReadonlyMap<string, string>> {
     this.#nextRead ??= this.#lastRead.then(async () => {
       this.#nextRead = undefined;
-      this.#reader.postMessage(TABLE);
+      this.#reader.postMessage(this.#tables);
       const [table] = await once(this.#reader, "message");
       return inodesByPorts(String(table));
     });
@@ -58,7 +66,7 @@ export class SocketOwners {
 
 function inodesByPorts(table: string): ReadonlyMap<string, string> {
   const inodes = new Map<string, string>();
-  for (const line of table.split("\n").slice(1)) {
+  for (const line of table.split("\n")) {
     const [, local = "", remote = "", , , , , , , inode = "0"] = line.trim().split(/\s+/);
     // A closed socket has inode 0.
     if (inode !== "0") inodes.set(`${portOf(local)} ${hostOf(remote)}:${portOf(remote)}`, inode);
@@ -66,9 +74,10 @@ function inodesByPorts(table: string): ReadonlyMap<string, string> {
   return inodes;
 }
 
-/** The table has the bytes of an address in the order of the machine. */
+/** The table has the bytes of an address in the order of the machine. A mapped IPv4 address comes last. */
 function hostOf(address: string): string {
-  return new Uint8Array(Uint32Array.of(Number.parseInt(address, 16)).buffer).join(".");
+  const [host = ""] = address.split(":");
+  return new Uint8Array(Uint32Array.of(Number.parseInt(host.slice(-8), 16)).buffer).join(".");
 }
 
 function portOf(address: string): number {
