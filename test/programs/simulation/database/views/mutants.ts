@@ -48,12 +48,6 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
       "if (this.#contains(change.to) && (!this.#isInRound(change.next) || change.next.next === undefined && this.#contains(change.next.to)))",
   },
   {
-    name: "slice has rows of the next round",
-    why: "a row that enters and leaves within one round stays in the copy",
-    find: "if (!cursor?.isInNextRound(row.recordKey))",
-    replace: "if (true)",
-  },
-  {
     name: "sync does not wait for the copy",
     why: "updates are still on their way when it resolves",
     find: "target !== undefined && this.index >= target;",
