@@ -100,6 +100,13 @@ describe("a holder", () => {
     expect(lease.signal.aborted).toBe(true);
   });
 
+  test("gets its lease on a link that is too slow for a second renewal within the deadline", async () => {
+    const { cluster, leader, epoch } = await start({ raft: { electionTick: 50 } });
+    cluster.network.latencyMs = () => 300;
+    const lease = await leader.leases.workers.hold("w1", epoch, { deadlineMs: 1_000 });
+    expect(lease.remainingMs).toBeGreaterThan(TTL_MS / 2);
+  });
+
   test("counts its time from the attempt that succeeds", async () => {
     const { cluster, leader, follower, epoch } = await start();
     cluster.crash(leader.id);

@@ -25,7 +25,7 @@ export interface Renewal {
 export interface HolderOptions {
   readonly clock: HolderClock;
   readonly random: () => number;
-  readonly renew: (deadlineMs: number) => Promise<Renewal>;
+  readonly renew: (deadlineMs: number, lost: AbortSignal) => Promise<Renewal>;
   /** Whether an error of `renew` means that the lease has ended. */
   readonly isGone: (error: Error) => boolean;
   /** Returns the reason of the aborted signal. */
@@ -139,7 +139,7 @@ export class LeaseHolder {
     if (resendShare !== undefined) this.#renewAfter(this.#elapsedMs + this.#shareMs(resendShare));
     try {
       // If no time is left, the machine was suspended or its clock was adjusted. One attempt shows whether the lease survived.
-      const renewal = await renew(Math.min(this.remainingMs, MAX_TIMER_MS) || stepMs);
+      const renewal = await renew(Math.min(this.remainingMs, MAX_TIMER_MS) || stepMs, this.signal);
       const isOvertaken = this.#latest !== previous && renewal.sent.steadyMs < this.#latest.sent.steadyMs;
       if (!this.signal.aborted && !isOvertaken) this.#extend(renewal);
     } catch (error) {

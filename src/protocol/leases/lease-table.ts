@@ -27,7 +27,7 @@ export function leaseTable(source: LeaseSource): LeaseTable<unknown> {
       const holder = new LeaseHolder(first, {
         clock: source.clock,
         random: () => source.random(),
-        renew: (deadlineMs) => timed(source, () => batches.renew(lease, deadlineMs)),
+        renew: (deadlineMs, lost) => timed(source, () => batches.renew(lease, deadlineMs, lost)),
         isGone: (error) => error instanceof CommandRejected,
         lossError: (why, cause) => lossError(describeLease(source.table, lease), why, cause),
         resendShare: RESEND_SHARE,
@@ -52,9 +52,16 @@ async function firstRenewal(
   const endMs = renewal.sent.steadyMs + deadlineMs;
   while (clock.nowMs() < endMs) {
     const rest = { signal, deadlineMs: Math.max(1, endMs - clock.nowMs()) };
-    renewal = await timed(source, () => source.renew(lease, rest));
-    if (reliableMs(renewal, clock) > 0) return renewal;
+    try {
+      renewal = await timed(source, () => source.renew(lease, rest));
+    } catch (error) {
+      // The holder keeps trying by itself while the earlier renewal lasts.
+      const isOutage = error instanceof RaftNodeError && error.code !== "aborted";
+      if (!isOutage || reliableMs(renewal, clock) <= 0) throw error;
+    }
+    if (reliableMs(renewal, clock) > 0) break;
   }
+  if (reliableMs(renewal, clock) > 0) return renewal;
   const problem = `${describeLease(source.table, lease)} was not renewed in time: raise its TTL or deadlineMs`;
   throw new RaftNodeError("deadlineExceeded", problem, { outcome: "notApplied" });
 }

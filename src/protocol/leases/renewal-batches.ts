@@ -10,6 +10,7 @@ const GATHER_MS = 50;
 interface Waiting {
   readonly lease: LeaseId;
   readonly deadlineMs: number;
+  readonly signal: AbortSignal;
   readonly resolve: (ttlMs: Promise<number>) => void;
 }
 
@@ -19,20 +20,23 @@ export class RenewalBatches {
 
   constructor(private readonly source: LeaseSource) {}
 
-  /** Returns the TTL. @throws as `LeaseSource.renew` does */
-  async renew(lease: LeaseId, deadlineMs: number): Promise<number> {
+  /** Returns the TTL. @param signal aborts when the holder gives up @throws as `LeaseSource.renew` does */
+  async renew(lease: LeaseId, deadlineMs: number, signal: AbortSignal): Promise<number> {
     const ttlMs = await new Promise<number>((resolve) => {
-      this.#waiting.push({ lease, deadlineMs, resolve });
+      this.#waiting.push({ lease, deadlineMs, signal, resolve });
       if (this.#waiting.length >= MAX_BATCH_LEASES) this.#send();
       else this.#cancelTimer ??= this.source.clock.after(GATHER_MS, () => this.#send());
     });
-    return ttlMs > 0 ? ttlMs : this.source.renew(lease, { deadlineMs });
+    return ttlMs > 0 ? ttlMs : this.source.renew(lease, { deadlineMs, signal });
   }
 
   #send(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
-    const batch = this.#waiting.splice(0);
+    const gathered = this.#waiting.splice(0);
+    for (const { signal, resolve } of gathered) if (signal.aborted) resolve(Promise.reject(signal.reason));
+    const batch = gathered.filter(({ signal }) => !signal.aborted);
+    if (batch.length === 0) return;
     const leases = batch.map(({ lease }) => lease);
     const deadlineMs = Math.max(...batch.map((waiting) => waiting.deadlineMs));
     const response = this.source.renewBatch(leases, { deadlineMs });
