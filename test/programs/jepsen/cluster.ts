@@ -13,8 +13,7 @@ import { Names } from "./names.js";
 import { type Endpoint, SocketOwners } from "./socket-owner.js";
 
 export const CLUSTER_ID = "jepsen";
-/** This only catches a node that never starts, so it allows for a busy machine. */
-const LISTEN_MS = 90_000;
+const LISTEN_MS = 30_000;
 /** Low enough for followers to need snapshots after a few seconds of absence. */
 const COMPACT_AFTER_ENTRIES = 400;
 const COMPACT_KEEP_ENTRIES = 50;
