@@ -269,6 +269,14 @@ test("an election does not interrupt the stream of a follower", async () => {
   expect(await cluster.run(nextOf(updates))).toMatchObject({ reset: false, rows: [{ key: keyOf(1) }] });
 });
 
+test("a stream has one deletion for a row that has come and gone since its last update", async () => {
+  const { leader, write } = await start();
+  const updates = leader.views.ofOwner.updates(7);
+  await updates.next();
+  for (const owner of [7, 8, 7, 8, 9]) await write([1, { owner }]);
+  expect((await nextOf(updates)).rows).toMatchObject([{ key: keyOf(1), deleted: true }]);
+});
+
 test("a snapshot makes a stream load again", async () => {
   const { cluster, leader, follower, isolate, write } = await start();
   await write([1, { owner: 7 }]);

@@ -71,7 +71,9 @@ async function* updatesOf(
 ): AsyncGenerator<ViewUpdate> {
   const ending = abortedWith(signal, left);
   try {
-    const reader = await streams.open(selection, { signal: ending.signal, deadlineMs });
+    // A service may add what a query has shown, so its callers can have a row that this stream has never sent.
+    const ranges = selection.map((range) => ({ ...range, sendsAllDeletions: true }));
+    const reader = await streams.open(ranges, { signal: ending.signal, deadlineMs });
     let wasComplete = false;
     for (let update = await reader.next(); update !== undefined; update = await reader.next()) {
       const { reset, rows, index, isComplete } = update;

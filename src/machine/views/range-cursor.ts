@@ -21,7 +21,10 @@ export class RangeCursor {
   /** The number of changes that the current call of `read` has looked at. */
   #visited = 0;
 
-  constructor(private readonly range: WatchedRange) {
+  constructor(
+    private readonly range: WatchedRange,
+    private readonly sendsAllDeletions: boolean,
+  ) {
     this.#span = range.lastSpan;
     this.#unread = range.log.end;
     this.#roundStart = range.log.end;
@@ -71,6 +74,7 @@ export class RangeCursor {
   /** A value is sent for the row's last change in the round, and a deletion for its first one. */
   #effectOf(change: Change): StoredRow | undefined {
     if (!this.#isInRound(change.next) && this.#contains(change.to)) return change.row;
+    if (this.sendsAllDeletions) return this.#leavesForGood(change) ? change.row.deletion : undefined;
     if (change.previous >= this.#roundStart || !this.#contains(change.from)) return undefined;
     let last = change;
     while (this.#isInRound(last.next)) {
@@ -78,6 +82,15 @@ export class RangeCursor {
       this.#visited += 1;
     }
     return this.#contains(last.to) ? undefined : last.row.deletion;
+  }
+
+  /** Whether neither this change nor a later one of the round puts the row into the range. */
+  #leavesForGood(first: Change): boolean {
+    for (let change: Change | undefined = first; this.#isInRound(change); change = change.next) {
+      this.#visited += 1;
+      if (this.#contains(change.to)) return false;
+    }
+    return true;
   }
 
   #isInRound(change: Change | undefined): change is Change {

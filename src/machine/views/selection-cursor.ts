@@ -67,7 +67,9 @@ export class SelectionCursor {
   next(): StreamUpdate<StoredRow> {
     // A failure may have interrupted a command, of which the ranges then have only some rows.
     this.state.backend.requireIntact();
-    this.#cursors ??= this.ranges.map((range) => new RangeCursor(range));
+    this.#cursors ??= this.ranges.map(
+      (range, at) => new RangeCursor(range, this.selection[at]?.sendsAllDeletions === true),
+    );
     return this.#isTurnOfLoad ? this.#nextSlice(this.#cursors) : this.#nextChanges(this.#cursors);
   }
 

@@ -20,6 +20,8 @@ import { encodeBound } from "../tables/table-keys.js";
 export interface SelectedRange extends Interval {
   readonly table: string;
   readonly index?: IndexSpec & { readonly name: string };
+  /** Whether the reader also gets the deletion of a row that has entered and left the range within one round. */
+  readonly sendsAllDeletions?: boolean;
 }
 
 export type Selection = readonly SelectedRange[];
