@@ -238,7 +238,7 @@ class Retries {
     const neededMs = isCertain ? Math.max(MIN_CHANGE_MS, this.#queuedMs) : minMs;
     if (performance.now() + waitMs + neededMs < deadlineAtMs) return;
     const { message, reason, endpoint, cause } = this.#explained ?? this.#fallback ?? latest;
-    const problem = `the call did not succeed within ${deadlineMs} ms; last error: ${message}`;
+    const problem = `the call did not succeed within ${Math.ceil(deadlineMs)} ms; last error: ${message}`;
     throw new RetriesExhausted(problem, reason, this.#attempts.outcome, endpoint, cause);
   }
 

@@ -2,6 +2,7 @@
 
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { MessageType } from "../../src/gen/eraftpb_pb.js";
+import { NotYetReadable } from "../../src/machine/errors.js";
 import {
   defineDatabase,
   defineDurableMachine,
@@ -9,6 +10,7 @@ import {
   reject,
   table,
 } from "../../src/machine/index.js";
+import { createReplica } from "../../src/machine/replica/replica.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { testCluster } from "../../src/testing.js";
 import { earlierRelease, machine, TTL_MS, workersRelease } from "./workers.js";
@@ -305,6 +307,40 @@ describe("the end of a lease", () => {
     mistake.mockReturnValue(undefined);
     await wait(TTL_MS);
     expect(await follower.queries.ends()).toEqual(["w2 expired", "w1 expired"]);
+  });
+
+  test("is retried once a second while onEnd waits for an index", async () => {
+    const atEnd = vi.fn(() => {
+      throw new NotYetReadable("an index is still being built");
+    });
+    const { cluster, wait } = await start({ machine: workersRelease(atEnd) });
+    await cluster.until(() => atEnd.mock.calls.length > 0);
+    await wait(2_500);
+    expect(atEnd).toHaveBeenCalledTimes(3);
+  });
+
+  test("is one essential entry, also with a second replica on the leader", async () => {
+    const { cluster, leader, epoch, wait } = await start();
+    const node = leader.raft;
+    const write = vi.fn(node.propose.bind(node));
+    const replica = createReplica(leader.machine, {
+      node,
+      write,
+      clock: leader.clock,
+      logger: SILENT,
+      defaultDeadlineMs: 5_000,
+      maxDeadlineMs: 60_000,
+      random: () => 0.5,
+      wallClockMs: () => cluster.now,
+      read: (reader, options) => node.readIndex(options).then(reader),
+    });
+    const lease = await cluster.run(replica.leases.workers.hold("w1", epoch));
+    await wait(1_000);
+    const { commit } = node;
+    await cluster.run(lease.release());
+    await wait(2 * TTL_MS);
+    expect(node.commit).toBe(commit + 1n);
+    expect(write.mock.lastCall?.[1]).toMatchObject({ essential: true });
   });
 
   test("is retried as a release if onEnd has failed a release", async () => {

@@ -24,6 +24,8 @@ export class Database {
   hold: Promise<void> | undefined;
   /** @internal Defined while this node leads a database with leases. */
   countdowns: LeaseCountdowns | undefined;
+  /** @internal Whether a replica has started the lessor. A node may have several replicas. */
+  hasLessor = false;
   /** @internal Counts the leases that have expired while this node was the leader. */
   expiredLeases = 0;
   readonly #listeners = new Set<() => void>();

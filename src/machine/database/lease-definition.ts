@@ -20,7 +20,10 @@ export interface EndedLease<Key, Value> {
 
 /** The options of one table in `leases`. */
 export interface LeaseDefinition<Tables, Name extends keyof Tables> {
-  /** The TTL of rows without a field `ttlMs`. It is at least 1,000. Default: every row has its own. */
+  /**
+   * The TTL of rows without a field `ttlMs`. It is at least 1,000. Keep it the same in all releases, and write another TTL into
+   * new rows. Default: every row has its own.
+   */
   readonly ttlMs?: number | undefined;
   /**
    * Runs in the transaction that ends a lease, by the rules of a command's handler. If it throws or rejects, the row stays, and the

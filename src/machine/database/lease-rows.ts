@@ -58,7 +58,9 @@ export function leaseRow(leases: CompiledLeases, text: string | undefined): Leas
   const epoch = toEpoch(value.epoch);
   if (epoch === undefined) return { epoch, problem: `its row needs the field epoch, ${EPOCH_RULE}` };
   const ttlMs = value.ttlMs ?? leases.ttlMs;
-  return isTtl(ttlMs) ? { epoch, ttlMs } : { epoch, problem: `its row needs the field ttlMs, ${TTL_RULE}` };
+  if (isTtl(ttlMs)) return { epoch, ttlMs };
+  const found = typeof ttlMs === "number" ? `, but has ${ttlMs}` : "";
+  return { epoch, problem: `its row needs the field ttlMs, ${TTL_RULE}${found}` };
 }
 
 /** @param given should be `{ key, epoch }`, but may come from another program @throws RaftNodeError `invalidArgument` */

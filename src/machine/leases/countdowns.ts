@@ -269,7 +269,10 @@ export class Countdowns implements LeaseCountdowns {
     await this.#options.requestEnd(countdown);
     this.#requests -= 1;
     if (this.#countdowns.get(countdown.recordKey) === countdown)
-      this.#timers?.wheel.schedule(countdown, Math.max(countdown.dueMs, this.#nowMs + TICK_MS));
+      this.#timers?.wheel.schedule(
+        countdown,
+        Math.max(countdown.dueMs, this.#nowMs + FAILURE_BACKOFF.firstMs),
+      );
     else this.#endDue();
   }
 }

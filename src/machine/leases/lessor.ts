@@ -46,7 +46,9 @@ export class Lessor {
   constructor(private readonly parts: LessorParts) {}
 
   start(): void {
-    const { node, stopped } = this.parts;
+    const { node, database, stopped } = this.parts;
+    if (database.hasLessor) return;
+    database.hasLessor = true;
     node.serveFromMemory((data, options = {}) => {
       const request = renewalIn(data);
       return request === undefined ? undefined : this.#serve(request, options);

@@ -43,8 +43,12 @@ export function routeOf(port: ReplicaPort): CommandRoute {
   return {
     retrier: new Retrier({ node, clock, maxWaiting: Number.POSITIVE_INFINITY, random: () => port.random() }),
     inTurn: (_, send) => send(),
-    attempt: (command, request) =>
-      port.write(command, { deadlineMs: request.requireTime(), signal: request.signal }),
+    attempt: (command, request, options) =>
+      port.write(command, {
+        deadlineMs: request.requireTime(),
+        signal: request.signal,
+        ...(options?.essential === true && { essential: true }),
+      }),
   };
 }
 

@@ -35,6 +35,7 @@ export interface ReplicaPort {
   random(): number;
   /**
    * Proposes a command on the leader. One attempt is enough: the caller retries while there is no leader or the outcome is unknown.
+   * Pass all options on to `propose`: those of the end of a lease include `essential`.
    * @throws RaftNodeError
    */
   write(
