@@ -230,7 +230,10 @@ async def main() -> None:
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     print(f"broker {ID} registered with epoch {lease.epoch}")
     await race(serve(lease), stop.wait())
-    await lease.release()
+    try:
+        await lease.release()
+    except TimeoutError:
+        print(f"broker {ID} leaves its lease to expire: no node has confirmed the release", file=sys.stderr)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 // A broker: it registers, and serves its partitions while it holds its lease. The client handles the failures of nodes.
 
 import { appendFileSync, readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { connectDatabase, type HeldLease, RaftNodeError } from "raft-node/client";
 import type { machine } from "./machine.js";
 
@@ -9,9 +10,18 @@ const tls = CA_FILE ? { ca: readFileSync(CA_FILE) } : undefined;
 const db = connectDatabase<typeof machine>({ endpoints: ENDPOINTS, clusterId: CLUSTER_ID, tls, token });
 const stop = new AbortController();
 const patient = { deadlineMs: Number.POSITIVE_INFINITY, signal: stop.signal };
-const session = await db.commands.registerBroker({ id: Number(ID), address: `broker-${ID}:9092` }, patient);
+const session = await register(crypto.randomUUID());
 process.once("SIGTERM", () => stop.abort());
 console.log(`broker ${ID} registered with epoch ${session.epoch}`);
+
+async function register(idempotencyKey: string): Promise<{ id: number; epoch: bigint }> {
+  const broker = { id: Number(ID), address: `broker-${ID}:9092` };
+  return db.commands.registerBroker(broker, { idempotencyKey }).catch((error: unknown) => {
+    if (!(error instanceof RaftNodeError) || error.code === "invalidArgument") throw error;
+    console.error(`broker ${ID} will retry: ${error.message}`);
+    return sleep(1_000, idempotencyKey).then(register);
+  });
+}
 
 async function serve(lease: HeldLease, signal: AbortSignal): Promise<void> {
   const view = await db.views.ofBroker(session, { ...patient, signal });
@@ -40,4 +50,9 @@ while (!stop.signal.aborted) {
     if (!(error instanceof RaftNodeError && error.code === "aborted")) throw error;
   }
 }
-await lease?.release();
+try {
+  lease ??= await db.leases.brokers.hold(session.id, session.epoch);
+  await lease.release();
+} catch (error) {
+  console.error(`broker ${ID} leaves its lease to expire: ${error}`);
+}

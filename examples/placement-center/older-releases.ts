@@ -9,8 +9,9 @@ export const RESTART_CURSOR = { index: 2n ** 64n - 1n };
 /** Nodes of 0.7.0 read this field of a partition to tell a broker that it has lost it. */
 export const formerOwner = (formerId: number): object => ({ formerId });
 
-/** Releases up to 0.8.0 accepted a BROKER_TIMEOUT_MS that is too short for a lease. */
-export const atLeastOneSecond = (timeoutMs: number): number => Math.max(timeoutMs, 1_000);
+/** Releases up to 0.8.0 accepted any positive BROKER_TIMEOUT_MS, even one that is too short for a lease. */
+export const atLeastOneSecond = (timeoutMs: number): number =>
+  timeoutMs > 0 ? Math.max(timeoutMs, 1_000) : timeoutMs;
 
 /** Nodes up to 0.8.0 end a session with this command. */
 export const expireBroker = {

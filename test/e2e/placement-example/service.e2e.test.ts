@@ -164,6 +164,30 @@ test.for(LANGUAGES)(
   },
 );
 
+test("a broker says why it cannot register, and exits cleanly on SIGTERM during an outage", async () => {
+  const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
+  const ENDPOINTS = `127.0.0.1:${port}`;
+  const brokers = LANGUAGES.map((language, at) =>
+    runBroker(language, folder, { ENDPOINTS, ID: `${at + 1}` }),
+  );
+  for (const broker of brokers)
+    await expect.poll(() => broker.stderr, { timeout: 60_000 }).toContain(ENDPOINTS);
+  const node = run(folder, ["main.mjs"], nodeVariables(ENDPOINTS));
+  for (const broker of brokers) await broker.says(/has 0 partitions/);
+  await node.kill();
+  for (const result of await Promise.all(brokers.map((broker) => broker.stop())))
+    expect(result).toMatchObject({
+      status: 0,
+      stderr: expect.stringContaining("leaves its lease to expire"),
+    });
+});
+
+test("a node refuses an empty BROKER_TIMEOUT_MS", async () => {
+  const env = { ...nodeVariables(`127.0.0.1:${await freePorts(1)}`), BROKER_TIMEOUT_MS: "" };
+  const node = run(await installExample(), ["main.mjs"], env);
+  expect(await node.finished).toMatchObject({ status: 1, stderr: expect.stringContaining("ttlMs") });
+});
+
 test("a node with ID and MEMBERS keeps its id and its placements when it gets ADDRESSES", async () => {
   const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
   const address = `127.0.0.1:${port}`;
