@@ -42,10 +42,11 @@ export const machine = defineDatabase({
     workers: {
       ttlMs: 10_000,
       onEnd({ workers, shards }, { key }, { index }) {
-        const [successor] = workers.range({ limit: 1 });
-        for (const [id] of shards.index("byOwner").range({ prefix: [key] })) {
-          if (successor === undefined) shards.delete(id);
-          else shards.put(id, { owner: successor[0], epoch: index });
+        const [anyWorker] = workers.range({ limit: 1 });
+        for (const [id, { next }] of [...shards.index("byOwner").range({ prefix: [key] })]) {
+          const owner = next !== undefined && workers.has(next) ? next : anyWorker?.[0];
+          if (owner === undefined) shards.delete(id);
+          else shards.put(id, { owner, epoch: index });
         }
       },
     },
