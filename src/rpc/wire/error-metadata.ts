@@ -1,5 +1,5 @@
 // Selects the metadata that a response may take from an error. A client's error holds all headers of the response that it came in, so a
-// handler that lets it pass would send another service's cookies and framing. The rules are those of connect-node 2.4.
+// handler that lets it pass would send another service's cookies and framing.
 
 import { ConnectError } from "@connectrpc/connect";
 
@@ -32,8 +32,7 @@ export function withOriginOf(original: ConnectError, copy: ConnectError): Connec
 }
 
 function wasReceived(error: ConnectError): boolean {
-  const mark: unknown = Reflect.get(error, "isWireError");
-  if (typeof mark === "boolean") return mark;
-  // Older versions of Connect have no mark, but every response has one of these headers.
+  if (Reflect.get(error, "isWireError") === true) return true;
+  // Connect does not mark a plain HTTP error, and its older versions mark none. These headers reveal a response.
   return error.metadata.has("content-type") || error.metadata.has("grpc-status");
 }
