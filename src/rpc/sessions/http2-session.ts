@@ -6,7 +6,7 @@
 // | `idle` | no session | dials, then waits | connecting |
 // | `connecting` | the name is looked up, then the TCP, TLS and HTTP/2 handshakes run, each part with a deadline | waits for the outcome | ready, backingOff, idle (reset) |
 // | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset, drained, moved, calls keep failing), backingOff |
-// | `backingOff` | the last session failed; the wait doubles each time, with jitter | fails at once with that failure; dials when the wait is over | connecting, idle (reset) |
+// | `backingOff` | the last session failed; the wait doubles each time, with jitter | fails at once with that failure; dials when the wait is over | connecting, ready (an overdue handshake completes), idle (reset) |
 // | `closed` | `close` was called | fails | – |
 //
 // A session that received GOAWAY is no longer the current one but finishes its streams. So does a silent one that has patient
@@ -113,8 +113,10 @@ export class Http2Session {
   readonly authority: string;
   #state: State = IDLE;
   #failuresInARow = 0;
-  /** How many overdue handshakes are still given up at once, before one gets the time for a slow link. */
+  /** How many more overdue handshakes make way for a new one. */
   #quickRedials = 0;
+  /** The first handshake that has made way. It races the later ones, because the link may only have become slow. */
+  #overdue: Connecting | undefined;
   readonly #options: Http2SessionOptions;
   /** The host name, once it has been looked up. An IP address never is. */
   #name: string | undefined;
@@ -246,6 +248,7 @@ export class Http2Session {
     const state = this.#state;
     if (state.kind === "closed") return;
     this.#failuresInARow = 0;
+    this.#endRace();
     this.#enter(IDLE);
     if (state.kind === "connecting") state.settle(reason);
     if (state.kind === "connecting" || state.kind === "ready") destroySoon(state.session, reason);
@@ -264,6 +267,7 @@ export class Http2Session {
   /** Refuses new calls, lets open ones finish for `closeGraceMs`, then destroys what is left. */
   async close(): Promise<void> {
     const state = this.#state;
+    this.#endRace();
     this.#enter(CLOSED);
     const stopped = this.#closedError();
     if (state.kind === "connecting") {
@@ -310,7 +314,7 @@ export class Http2Session {
   #enter(next: State): void {
     const previous = this.#state;
     this.#state = next;
-    if (previous.kind === "connecting") previous.cancelTimeout();
+    if (previous.kind === "connecting" && previous !== this.#overdue) previous.cancelTimeout();
     if (previous.kind === "ready") previous.keepAlive.stop();
   }
 
@@ -347,9 +351,8 @@ export class Http2Session {
         const problem = `${this.authority} did not complete an HTTP/2 connection within ${limits.connectTimeoutMs} ms`;
         const error = new TransportError("frozen", problem);
         isOverdue = true;
-        if (isFinal || this.#quickRedials > 0) this.#lost(session, error);
-        else connecting.settle(error);
-        this.#quickRedials = Math.max(0, this.#quickRedials - 1);
+        if (isFinal) this.#lost(session, error);
+        else if (connecting !== this.#overdue) this.#becameOverdue(connecting, error);
       },
     );
     for (const step of ["connect", "secureConnect"]) session.socket.once(step, () => timer.progressed());
@@ -380,9 +383,30 @@ export class Http2Session {
     return connecting;
   }
 
+  #becameOverdue(connecting: Connecting, error: TransportError): void {
+    connecting.settle(error);
+    if (this.#quickRedials === 0) return;
+    this.#quickRedials -= 1;
+    this.#overdue ??= connecting;
+    if (this.#overdue === connecting) this.#enter(this.#backOff(error));
+    else this.#lost(connecting.session, error);
+  }
+
+  /** Gives the overdue handshake up, unless it has won. */
+  #endRace(winner?: ClientHttp2Session): void {
+    const overdue = this.#overdue;
+    if (overdue === undefined) return;
+    this.#overdue = undefined;
+    overdue.cancelTimeout();
+    if (overdue.session !== winner) destroySoon(overdue.session, this.#closedError());
+  }
+
   #established(session: ClientHttp2Session): void {
-    const state = this.#state;
-    if (state.kind !== "connecting" || state.session !== session) return;
+    const connecting = this.#state.kind === "connecting" ? this.#state : undefined;
+    if (session !== connecting?.session && session !== this.#overdue?.session) return;
+    this.#endRace(session);
+    if (connecting !== undefined && connecting.session !== session)
+      destroySoon(connecting.session, this.#closedError());
     const keepAlive = new KeepAlive(session, this.#options, (timeoutMs) => {
       const silence = `${this.authority} did not respond to a PING within ${timeoutMs} ms`;
       this.#fellSilent(session, new TransportError("frozen", silence));
@@ -399,7 +423,7 @@ export class Http2Session {
       hasAccepted: false,
       unprovenSinceMs,
     });
-    state.settle();
+    connecting?.settle();
   }
 
   #fellSilent(session: ClientHttp2Session, silence: TransportError): void {
@@ -417,6 +441,7 @@ export class Http2Session {
   /** Handles the end or failure of a session. Only the current one affects the state. */
   #lost(session: ClientHttp2Session, cause: unknown): void {
     const state = this.#state;
+    if (this.#overdue?.session === session) this.#endRace();
     if (this.#current() !== session) return;
     const error = this.#lossError(state, cause);
     if (state.kind === "ready" && state.hasResponded && cause === undefined) this.#enter(IDLE);

@@ -133,6 +133,36 @@ describe("a session that allows for a slow link", () => {
     expect(states).toEqual(["backingOff", "backingOff", "backingOff", "connecting"]);
   });
 
+  it.each([
+    ["wins if it completes first", 0],
+    ["is closed if the next one completes first", 1],
+  ])("keeps an overdue handshake on a link that has been fast, which %s", async (_, winner) => {
+    const emptySettings = Uint8Array.of(0, 0, 0, 4, 0, 0, 0, 0, 0);
+    const sockets: Socket[] = [];
+    const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
+    onTestFinished(() => server.close());
+    const { clock, session } = sessionWithManualClock(server.port, { slowLinkMs });
+    const fast = session.maxStreams();
+    await expectSoon(clock, () => sockets).toHaveLength(1);
+    sockets.pop()?.write(emptySettings);
+    await fast;
+    session.reset(RESTARTED);
+
+    const failure = failureOf(session.maxStreams());
+    await expectSoon(clock, () => sockets).toHaveLength(1);
+    await clock.advance(LIMITS.connectTimeoutMs);
+    await failure;
+    session.endBackoff();
+    const retry = session.maxStreams();
+    await expectSoon(clock, () => sockets).toHaveLength(2);
+    sockets[winner]?.write(emptySettings);
+    await expectSoon(clock, () => sockets[1 - winner]?.destroyed).toBe(true);
+    await retry;
+    expect([session.state, sockets[winner]?.destroyed]).toEqual(["ready", false]);
+    session.reset(RESTARTED);
+    expect(clock.timerCount).toBe(0);
+  });
+
   it("gives the connection up at its own limit", async () => {
     const { clock, session } = await overdue();
     await clock.advance(slowLinkMs - LIMITS.connectTimeoutMs - 1);
