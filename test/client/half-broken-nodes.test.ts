@@ -1,8 +1,14 @@
 // In simulated time: clients leave a node that makes no progress, also behind a load balancer, and stay on one that is only slow.
 
-import { createRouterTransport, type HandlerContext, type Transport } from "@connectrpc/connect";
+import {
+  createClient,
+  createRouterTransport,
+  type HandlerContext,
+  type Transport,
+} from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { FailoverTransport } from "../../src/client/cluster/failover-transport.js";
+import { resumeStream } from "../../src/client/cluster/resume-stream.js";
 import { remoteDatabase } from "../../src/client/database/remote-database.js";
 import type { ClientDialer } from "../../src/client/options.js";
 import { PlacementClient } from "../../src/client/store/client.js";
@@ -97,15 +103,16 @@ function fakeCluster(route: Route) {
   const program = connect(false);
   const page = connect(true);
   const store = new PlacementClient({ ...options, dialer });
+  const transport = new FailoverTransport({ ...options, dialer, isBrowser: false }, options);
   onTestFinished(async () => {
-    for (const client of [program, page, store]) await client.close();
+    for (const client of [program, page, store, transport]) await client.close();
   });
   const write = {
     program: () => program.commands.write([]),
     page: () => page.commands.write([]),
     PlacementClient: () => store.set("key", "value"),
   };
-  return { faults, seen, balancer, program, store, write };
+  return { faults, seen, balancer, program, store, transport, write };
 }
 
 async function durationOf(call: Promise<unknown>): Promise<number> {
@@ -176,6 +183,33 @@ test("a PlacementClient behind a balancer keeps its default deadline if its node
   faults[0] = { ...STUCK, stuck: false };
   setTimeout(() => faults.fill(STUCK), 3_100);
   expect(await durationOf(store.set("key", "value", { deadlineMs: 5_000 }))).toBeLessThan(5_000);
+});
+
+test("a PlacementClient accepts the response of a node that it has left", async () => {
+  const { faults, seen, store, write } = fakeCluster("directly");
+  await durationOf(write.PlacementClient());
+  faults.push(...MEMBERS.map((_, id) => ({ stuck: id === 0, callMs: 2_200 })));
+  expect(await durationOf(store.set("key", "value", { deadlineMs: 5_000 }))).toBeLessThan(2_500);
+  expect(seen.writes).toEqual([0, 0, 1]);
+});
+
+test.each([
+  ["stays open if it cannot be resumed", false, 1],
+  ["moves if it can be resumed", true, 2],
+])("after an outage behind a balancer, a stream %s", async (_, resumes, attempts) => {
+  const { faults, seen, transport } = fakeCluster("through a balancer");
+  const { changes } = createClient(DatabaseService, transport);
+  const read = async (): Promise<void> => {
+    for await (const _ of resumes ? resumeStream(changes, {}, () => ({})) : changes({}));
+  };
+  const errors: unknown[] = [];
+  read().catch((error: unknown) => errors.push(error));
+  await vi.advanceTimersByTimeAsync(3_000);
+  faults.push(...MEMBERS.map(() => CUT_OFF));
+  await vi.advanceTimersByTimeAsync(6_000);
+  faults.length = 0;
+  await vi.advanceTimersByTimeAsync(5_000);
+  expect([errors, seen.streams.length]).toEqual([[], attempts]);
 });
 
 test("a write that must not be repeated stays on a stuck node", async () => {

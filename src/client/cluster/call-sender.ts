@@ -38,7 +38,7 @@ import { mayFollowAcceptedCopy } from "./browser-resend.js";
 import { attemptFailure, callError, NotSent, statesOutcome, withoutDenial } from "./failures.js";
 import type { NodeAffinity } from "./node-affinity.js";
 import { NodeMonitor } from "./node-monitor.js";
-import type { NodeTrouble } from "./node-watch.js";
+import type { NodeTrouble, WatchedStream } from "./node-watch.js";
 import { RenewalRoute } from "./renewal-route.js";
 import type { StreamOrigin } from "./stream-origin.js";
 import { troubleError, UnaryAttempts } from "./unary-attempts.js";
@@ -134,7 +134,11 @@ export class CallSender {
       call.affinity?.noteAttempt(endpoint);
       const ending = abortedWith(request.signal, this.#nodes.closing);
       ending.signal.throwIfAborted();
-      const watch = (): Cancel => this.#watchStream(endpoint, ending, hasOneRequest(method));
+      const isResumed = origin?.isResumed === true || call.affinity !== undefined;
+      const stream: WatchedStream = { canResume: isResumed || isIdempotent(method) };
+      const abandon = (trouble: NodeTrouble): void => ending.abort(troubleError(endpoint, trouble));
+      const watch = (): Cancel =>
+        this.#monitor.attempts.watch(endpoint, hasOneRequest(method) ? abandon : undefined, stream);
       const stopWatching = this.#needsProbe(call) ? watch() : delayed(timeoutMs / 4, watch);
       onAbortOf(ending.signal, stopWatching);
       try {
@@ -150,6 +154,7 @@ export class CallSender {
         const messages = response.message[Symbol.asyncIterator]();
         // A refusal arrives in place of the first message.
         const first = hasOneRequest(method) ? await messages.next() : undefined;
+        stream.canResume = isResumed;
         if (call.affinity !== undefined) {
           call.affinity.noteStream(endpoint);
           stopWatching();
@@ -166,12 +171,6 @@ export class CallSender {
       send,
       () => void origin?.require(this.#nodes),
     );
-  }
-
-  /** Watches the node of an attempt until the returned function is called. */
-  #watchStream(endpoint: string, ending: AbortController, mayAbandon: boolean): Cancel {
-    const abandon = (trouble: NodeTrouble): void => ending.abort(troubleError(endpoint, trouble));
-    return this.#monitor.attempts.watch(endpoint, mayAbandon ? abandon : undefined, true);
   }
 
   async *#responses<T>(

@@ -12,9 +12,14 @@ const CHECK_INTERVAL_MS = 1_000;
 /** An attempt is told of its node's trouble after this many consecutive checks have found it. */
 const MAX_FAILED_CHECKS = 2;
 
+export interface WatchedStream {
+  /** Whether the stream would go on elsewhere if this attempt were cancelled now. */
+  canResume: boolean;
+}
+
 interface WatchedAttempt {
   readonly onTrouble: ((trouble: NodeTrouble) => void) | undefined;
-  readonly isStream: boolean;
+  readonly stream: WatchedStream | undefined;
   failedChecks: number;
 }
 
@@ -29,9 +34,9 @@ export class NodeWatch {
   constructor(private readonly troubleOf: (endpoint: string) => Promise<NodeTrouble | undefined>) {}
 
   /** Watches a node until the returned function is called. `onTrouble` is called after each check while the trouble lasts. */
-  watch(endpoint: string, onTrouble?: (trouble: NodeTrouble) => void, isStream = false): Cancel {
+  watch(endpoint: string, onTrouble?: (trouble: NodeTrouble) => void, stream?: WatchedStream): Cancel {
     const node = this.#nodes.get(endpoint) ?? this.#start(endpoint);
-    const remove = node.attempts.add({ onTrouble, isStream, failedChecks: 0 });
+    const remove = node.attempts.add({ onTrouble, stream, failedChecks: 0 });
     return () => {
       if (!remove() || node.attempts.size > 0) return;
       node.cancelCheck();
@@ -39,12 +44,16 @@ export class NodeWatch {
     };
   }
 
-  /** Returns a function that reports the trouble to the attempts that are in flight now, unless they have ended by then. */
+  /**
+   * Returns a function that reports the trouble to the attempts that are in flight now, unless they have ended by then. Their node may
+   * have recovered in the meantime, so it spares the streams that cannot be resumed.
+   */
   prepareMove(endpoint: string, trouble: NodeTrouble, includesStreams: boolean): () => void {
     const inFlight = (): WatchedAttempt[] => this.#nodes.get(endpoint)?.attempts.values() ?? [];
-    const affected = new WeakSet(inFlight().filter(({ isStream }) => includesStreams || !isStream));
+    const affected = new WeakSet(inFlight().filter(({ stream }) => includesStreams || stream === undefined));
     return () => {
-      for (const attempt of inFlight()) if (affected.has(attempt)) attempt.onTrouble?.(trouble);
+      for (const attempt of inFlight())
+        if (affected.has(attempt) && attempt.stream?.canResume !== false) attempt.onTrouble?.(trouble);
     };
   }
 
@@ -56,7 +65,7 @@ export class NodeWatch {
       for (const attempt of node.attempts.values()) {
         attempt.failedChecks = trouble === undefined ? 0 : attempt.failedChecks + 1;
         // A stuck node has waited before it says so. Only a stream loses something by moving at once.
-        const neededChecks = trouble === "stuck" && !attempt.isStream ? 1 : MAX_FAILED_CHECKS;
+        const neededChecks = trouble === "stuck" && attempt.stream === undefined ? 1 : MAX_FAILED_CHECKS;
         if (trouble !== undefined && attempt.failedChecks >= neededChecks) attempt.onTrouble?.(trouble);
       }
     };

@@ -9,12 +9,15 @@ import { CannotContinue } from "./failures.js";
 const resumed = new WeakMap<AbortSignal, StreamOrigin>();
 
 export class StreamOrigin {
+  /** Whether the caller opens the stream again after a failure. */
+  isResumed = false;
   readonly #startedMs = performance.now();
   /** The history in which each transport first sent the request. */
   readonly #histories = new WeakMap<KnownNodes, number>();
 
   /** Makes all calls with this signal count as one stream. */
   static share(signal: AbortSignal, origin: StreamOrigin = new StreamOrigin()): void {
+    origin.isResumed = true;
     resumed.set(signal, origin);
   }
 

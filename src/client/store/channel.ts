@@ -171,22 +171,28 @@ export class ClientChannel {
     limits: CallLimits | undefined,
   ): Promise<UnaryResponse<I, O>> {
     const mayMove = (!plan.changes || plan.retryUnknown) && plan.endpoint === undefined;
+    const abandoned: Promise<UnaryResponse<I, O>>[] = [];
     return this.failover.run(plan, limits, (transport, { signal, timeoutMs, headers }, endpoint) => {
       const response = transport.unary(method, signal, timeoutMs, headers, request);
-      return mayMove ? this.#unlessInTrouble(endpoint, response) : response;
+      return mayMove ? this.#unlessInTrouble(endpoint, response, abandoned) : response;
     });
   }
 
-  /** Fails an attempt early if another node is better. A silent node may only be busy, so it is left to the attempt's timeout. */
-  #unlessInTrouble<T>(endpoint: string, response: Promise<T>): Promise<T> {
+  /**
+   * Fails an attempt early if another node is better. A silent node may only be busy, so it is left to the attempt's timeout.
+   * @param abandoned collects the call's attempts that were failed early. One that still succeeds completes the call
+   */
+  #unlessInTrouble<T>(endpoint: string, response: Promise<T>, abandoned: Promise<T>[]): Promise<T> {
     return new Promise((resolve, reject) => {
       const stop = this.monitor.attempts.watch(endpoint, (trouble) => {
         if (trouble === "silent") return;
         stop();
+        abandoned.push(response);
         reject(troubleError(endpoint, trouble));
       });
       response.then(stop, stop);
       response.then(resolve, reject);
+      for (const earlier of abandoned) earlier.then(resolve).then(stop, () => {});
     });
   }
 
