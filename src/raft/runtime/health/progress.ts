@@ -4,6 +4,8 @@
 import { Bag } from "../../../util/ring-map.js";
 import type { RaftLog } from "../../core/log/raft-log.js";
 import type { LogIndex, Term } from "../../core/types.js";
+import { memberIds } from "../membership/membership.js";
+import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { Cancel, PeerLiveness } from "../ports.js";
 import type { Reads } from "../requests/reads.js";
@@ -15,10 +17,16 @@ import type { ApplyLag } from "./apply-lag.js";
 const STUCK_TIMEOUTS = 2;
 /** Open streams need a read this often. Views read more often by themselves, so they cause no further round. */
 const STREAM_READ_INTERVAL_MS = 4_500;
+/**
+ * Streams outlast this much of being stuck with a known leader, so that one that is heard again can confirm a read. The time adds up,
+ * because a leader that sleeps between writes is lost and found all the time.
+ */
+const STREAM_GRACE_MS = 500;
 
 export interface ProgressContext extends Pick<NodeContext, "clock" | "isLeader" | "leaderId" | "term"> {
   readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "tickIntervalMs">;
   readonly applyLag: Pick<ApplyLag, "furthestApplied">;
+  readonly peers: Pick<Peers, "membership">;
   readonly applied: LogIndex;
   readonly impairment: Impairment | undefined;
 }
@@ -43,6 +51,7 @@ export class ProgressMonitor {
   #isProbed = false;
   #unconfirmedForMs = 0;
   #unappliedForMs = 0;
+  #stuckWithLeaderForMs = 0;
   #confirmedMs = Number.NEGATIVE_INFINITY;
   #notifiedMs = Number.NEGATIVE_INFINITY;
   // What the last tick has seen.
@@ -71,7 +80,7 @@ export class ProgressMonitor {
     this.#isProbed = true;
   }
 
-  /** Repeats the background read, and calls `listener` once per election timeout while this replica is stuck and knows a leader. */
+  /** Repeats the background read, and calls `listener` once per election timeout while streams should leave this replica. */
   watch(listener: (stuck: Stuck) => void): Cancel {
     this.#watchers ??= new Bag();
     return this.#watchers.add(listener);
@@ -83,6 +92,7 @@ export class ProgressMonitor {
     this.#isProbed = false;
     this.#unconfirmedForMs = 0;
     this.#unappliedForMs = 0;
+    this.#stuckWithLeaderForMs = 0;
   }
 
   /** Must be called on every tick. */
@@ -100,7 +110,7 @@ export class ProgressMonitor {
     this.#applied = applied;
     if (leaderId !== undefined) this.#termWithLeader = term;
     this.#readIfDue(nowMs);
-    this.#notifyIfDue(nowMs);
+    this.#notifyIfDue(nowMs, elapsedMs);
   }
 
   /**
@@ -141,13 +151,26 @@ export class ProgressMonitor {
     return isCurrent && (isLeader || liveness.isAlive(leaderId));
   }
 
-  #notifyIfDue(nowMs: number): void {
+  #notifyIfDue(nowMs: number, elapsedMs: number): void {
     const { leaderId, settings } = this.context;
-    if (this.#watchers === undefined || leaderId === undefined) return;
+    if (this.#watchers === undefined) return;
     const { stuck } = this;
-    if (stuck === undefined || nowMs - this.#notifiedMs < settings.electionTimeoutMs) return;
+    if (stuck === undefined || !this.#mayPeerServeBetter()) {
+      this.#stuckWithLeaderForMs = 0;
+      return;
+    }
+    if (leaderId === undefined) return;
+    this.#stuckWithLeaderForMs += elapsedMs;
+    if (this.#stuckWithLeaderForMs < STREAM_GRACE_MS) return;
+    if (nowMs - this.#notifiedMs < settings.electionTimeoutMs) return;
     this.#notifiedMs = nowMs;
     for (const listener of this.#watchers.values()) listener(stuck);
+  }
+
+  #mayPeerServeBetter(): boolean {
+    const { applied, applyLag, impairment, peers } = this.context;
+    if (memberIds(peers.membership).length < 2) return false;
+    return impairment?.kind !== "applyHangs" || applyLag.furthestApplied > applied;
   }
 
   #whyUnconfirmed(): string {

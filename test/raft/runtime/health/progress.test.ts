@@ -5,7 +5,7 @@ import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { VIEW_PROGRESS_MS } from "../../../../src/protocol/views/view-stream.js";
 import type { Cancel } from "../../../../src/raft/runtime/ports.js";
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";
-import { ELECTION_MS, type Group, type Station, TICK_MS } from "../../../support/node-harness.js";
+import { ELECTION_MS, Group, type Station, TICK_MS } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
 import { bytesOf } from "../../../support/node-machine.js";
 import { holdDisk, holdMachine, settledGroup } from "../support.js";
@@ -181,6 +181,41 @@ test("streams learn without any probe that their node is stuck, unless it knows 
   await group.stop();
 });
 
+test("streams stay on a follower that hears its leader again a round trip before a confirmation", async () => {
+  const { group, follower } = await settledGroup();
+  const causes: string[] = [];
+  follower.node.watchProgress(({ cause }) => causes.push(cause));
+  group.network.latencyMs = () => TICK_MS;
+  for (let outage = 0; outage < 4; outage += 1) {
+    group.network.isolate(follower.id);
+    await probeFor(group, 4 * ELECTION_MS);
+    group.network.heal();
+    await group.clock.advance(ELECTION_MS);
+  }
+  expect(causes).toEqual([]);
+  group.network.latencyMs = () => 0;
+  await group.clock.advance(ELECTION_MS);
+  await group.stop();
+});
+
+test.each([
+  { part: "a sole member's disk", ids: [1n], hold: holdDisk },
+  { part: "a sole member's state machine", ids: [1n], hold: holdMachine },
+  { part: "every member's state machine", ids: [1n, 2n, 3n], hold: holdMachine },
+])("streams stay while $part hangs", async ({ ids, hold }) => {
+  const group = await Group.led(ids);
+  await group.clock.advance(3 * TICK_MS);
+  const causes: string[] = [];
+  for (const { node } of group.stations) node.watchProgress(({ cause }) => causes.push(cause));
+  const releases = group.stations.map((station) => hold(station));
+  for (const station of group.stations) write(station);
+  expect(await probeFor(group, 7 * ELECTION_MS)).toContain("1 impaired");
+  for (const release of releases) release();
+  await group.clock.advance(ELECTION_MS);
+  expect(causes).toEqual([]);
+  await group.stop();
+});
+
 test("probes share one round per election timeout, and do not count as reads", async () => {
   const { group, follower } = await settledGroup();
   await probeFor(group, 3 * ELECTION_MS);
@@ -238,7 +273,7 @@ test("a distant follower always counts as following, and one that only asks for 
   await group.stop();
 });
 
-test("a replica that cannot send stays stuck while its leader sleeps and wakes", async () => {
+test("a replica that cannot send stays stuck and ends its streams while its leader sleeps and wakes", async () => {
   const [ofOthers, ofMuted] = [new TestLiveness(), new TestLiveness()];
   const { group, leader, follower, other } = await settledGroup({ liveness: ofOthers });
   const muted = await group.restart(group.crash(follower.id), { liveness: ofMuted });
@@ -247,12 +282,15 @@ test("a replica that cannot send stays stuck while its leader sleeps and wakes",
   mute(group, muted);
   ofOthers.lose(muted.id);
   for (const { id } of [leader, other]) ofMuted.lose(id);
+  const causes = new Set<string>();
+  muted.node.watchProgress(({ cause }) => causes.add(cause));
   const verdicts = new Set<string | undefined>();
   await probeFor(group, 8 * ELECTION_MS, (tick) => {
     if (tick % 18 === 0) write(leader);
     muted.node.readIndex().catch(ignore);
     if (tick * TICK_MS >= 3 * ELECTION_MS) verdicts.add(muted.node.stuck?.cause);
   });
+  expect([...causes]).toEqual(["unconfirmed"]);
   expect([...verdicts]).toEqual(["unconfirmed"]);
   await group.stop();
 });
