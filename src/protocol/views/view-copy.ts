@@ -6,6 +6,9 @@ import { encodeValue } from "../values/plain-data.js";
 import type { CopiedRow, StreamUpdate } from "./view-stream.js";
 import type { ViewDifference, ViewTable } from "./view-types.js";
 
+/** MobX copies a plain object, and would then cache `size` and turn the iterator into an asynchronous flow. */
+class CopiedTable {}
+
 /** Maps the id of each key to its row. */
 type Rows = Map<string, CopiedRow>;
 
@@ -69,7 +72,8 @@ export class ViewCopy {
       beforeRead?.();
       return this.tables.get(name) ?? new Map();
     };
-    return {
+    // The members are own properties, so that a program can destructure or spread them.
+    const table: ViewTable<unknown, unknown> = {
       get: (key) => rows().get(idOf(key))?.value,
       has: (key) => rows().has(idOf(key)),
       get size() {
@@ -79,6 +83,8 @@ export class ViewCopy {
         for (const { key, value } of rows().values()) yield [key, value];
       },
     };
+    Object.setPrototypeOf(table, CopiedTable.prototype);
+    return table;
   }
 
   allRows(): ViewDifference["rows"] {

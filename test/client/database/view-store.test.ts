@@ -104,3 +104,12 @@ test("rows that wait for the end of a change count against maxBytes, each of the
   for (let n = 0; n < 20; n += 1) send([`a ${n} 0`], { isComplete: false });
   expect(getSnapshot().error).toMatchObject({ code: "tooLarge" });
 });
+
+test("a table is no plain object, which MobX would copy, but can still be spread", async () => {
+  const { view, getSnapshot } = await scriptedView();
+  for (const table of [view.tables["a"], getSnapshot().tables["a"]]) {
+    expect(Object.getPrototypeOf(table)).not.toBe(Object.prototype);
+    const { get, size, [Symbol.iterator]: iterate } = { ...table };
+    expect([get?.(1), size, iterate?.().next().value]).toEqual([10, 1, [1, 10]]);
+  }
+});
