@@ -258,6 +258,7 @@ test("only a machine with leases has the member leases and the kind lease", () =
     keyof (EmbeddedReplica<Plain> & RemoteDatabase<Plain> & TestReplica<Plain>)
   >();
   expectTypeOf<RemoteCall<Plain>["kind"]>().toEqualTypeOf<"command" | "query" | "changes">();
+  expectTypeOf<"lease">().not.toExtend<RemoteCall<ReturnType<typeof JSON.parse>>["kind"]>();
   expectTypeOf<"lease">().toExtend<RemoteCall<Leasing>["kind"]>();
   expectTypeOf<RemoteDatabase<Leasing>["leases"]["seats"]["hold"]>()
     .parameter(0)

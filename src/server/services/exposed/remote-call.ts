@@ -1,7 +1,6 @@
 // The types of the hook `expose.authorize`: what it learns about a remote call, and what it can decide.
 
 import type { Machine } from "../../../machine/machine.js";
-import type { LeaseId } from "../../../protocol/leases/lease-id.js";
 import type { Atom } from "../../../protocol/typed/machine-types.js";
 import type { InputOfView } from "../../../protocol/views/view-types.js";
 import type { GroupId } from "../../../raft/core/types.js";
@@ -71,8 +70,15 @@ type ViewCall<Views> = {
   };
 }[keyof Views];
 
+/** `Keys` is unknown if the machine is `any`. The input has no name, which the declarations of a program could not import. */
 type LeaseCallOr<Types, Otherwise> = Types extends { readonly leases: infer Keys }
-  ? { readonly kind: "lease"; readonly name: keyof Keys; readonly input: LeaseId }
+  ? unknown extends Keys
+    ? Otherwise
+    : {
+        readonly kind: "lease";
+        readonly name: keyof Keys;
+        readonly input: { readonly key: unknown; readonly epoch: bigint };
+      }
   : Otherwise;
 
 /**
