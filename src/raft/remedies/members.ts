@@ -24,7 +24,7 @@ export const MEMBER_REMEDIES = {
     when: "a node does not respond",
     see: "operate/nodes-with-ids.md#replace-a-node",
     options: (id: Id = "ID", isReplaceable = true) => [
-      option`read the end of its log, and ${start([id])}, unless a recovery has named it as lost`,
+      option`read the end of its log, and ${start([id])} (restart it if it is frozen), unless a recovery has named it as lost`,
       ...(isReplaceable
         ? [
             replacing("if it is permanently lost, ", id),
