@@ -500,7 +500,7 @@ test("a host's metrics and status pages count its groups and list unhealthy ones
   const views = kinds
     .flatMap(([count, kind]) => Array.from({ length: count }, (): Partial<GroupView> => kind))
     .map((kind, at): GroupView => ({ id: BigInt(at), ...view, ...positions, ...kind }));
-  const page = hostMetricsPage(host, hostMetrics(host, views, { peers: () => [] }), true);
+  const page = hostMetricsPage(host, views, { peers: () => [] }, true);
   expect(page.match(/^raftnode_(groups|server_running|server_out).*$/gm)).toEqual(
     [
       "server_running 1",
@@ -514,6 +514,9 @@ test("a host's metrics and status pages count its groups and list unhealthy ones
       "groups_asleep 4",
       "groups_impaired 0",
       "groups_diverged 0",
+      'groups_stuck{cause="impaired"} 0',
+      'groups_stuck{cause="unconfirmed"} 0',
+      'groups_stuck{cause="notApplying"} 0',
     ].map((line) => `raftnode_${line}`),
   );
   const status = hostStatus(host, views);
