@@ -31,6 +31,7 @@ import {
   TransportError,
 } from "../transport-errors.js";
 import { ConnectTimer, type ConnectTimerOptions } from "./connect-timer.js";
+import { DrainingSessions } from "./draining-sessions.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
 import { PatientCalls, type SilenceListener } from "./patient-calls.js";
 import { type Proof, sharedResolver } from "./resolver.js";
@@ -123,10 +124,12 @@ export class Http2Session {
   #proofAtDial: Proof | undefined;
   #patientCalls = new PatientCalls();
   readonly #openSessions = new Set<ClientHttp2Session>();
+  readonly #draining: DrainingSessions;
 
   constructor(options: Http2SessionOptions) {
     this.authority = new URL(options.authority).origin;
     this.#options = options;
+    this.#draining = new DrainingSessions(options);
   }
 
   get state(): Http2SessionState {
@@ -149,7 +152,9 @@ export class Http2Session {
     options: object = {},
   ): Promise<ClientHttp2Stream> {
     const session = await this.#ready();
-    return session.request({ ...headers, ":method": method, ":path": path }, options);
+    const stream = session.request({ ...headers, ":method": method, ":path": path }, options);
+    this.#draining.count(session, stream);
+    return stream;
   }
 
   /**
@@ -181,7 +186,10 @@ export class Http2Session {
   /** Records that the peer is alive, which postpones the next PING. */
   notifyResponseByteRead(stream: ClientHttp2Stream): void {
     const state = this.#state;
-    if (state.kind !== "ready" || stream.session !== state.session) return;
+    if (state.kind !== "ready" || stream.session !== state.session) {
+      this.#draining.dataReceived(stream);
+      return;
+    }
     state.keepAlive.dataReceived();
     state.hasResponded = true;
     this.#failuresInARow = 0;
@@ -256,7 +264,10 @@ export class Http2Session {
 
   /** Makes the next call connect again, and closes the current session once its streams have ended. */
   drain(): void {
-    if (this.#state.kind === "ready") this.#retire(this.#state, IDLE);
+    const state = this.#state;
+    if (state.kind !== "ready") return;
+    this.#enter(IDLE);
+    this.#draining.add(state.session);
   }
 
   /** Lets the next call connect, even if an attempt has just failed. */

@@ -37,6 +37,29 @@ async function open() {
   return { server, wire, clock, session, request, stream: await request(), losses: () => losses };
 }
 
+describe("a drained session", () => {
+  it("closes after its last stream", async () => {
+    const { clock, session, request, stream } = await open();
+    const last = await request();
+    const connection = stream.here.session;
+    session.drain();
+    await end(stream);
+    await end(last);
+    await expectSoon(clock, () => connection?.destroyed).toBe(true);
+    expect(clock.timerCount).toBe(0);
+  });
+
+  it("fails its streams if the peer freezes", async () => {
+    const { wire, clock, session, stream } = await open();
+    stream.here.on("error", () => {});
+    session.drain();
+    wire.freeze();
+    await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs);
+    await expectSoon(clock, () => stream.here.destroyed).toBe(true);
+    expect([session.state, clock.timerCount]).toEqual(["idle", 0]);
+  });
+});
+
 describe("a connecting session", () => {
   async function dialling(onConnection?: (socket: Socket) => void) {
     const server = await rawServer(onConnection);

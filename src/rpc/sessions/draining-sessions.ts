@@ -1,0 +1,48 @@
+// The sessions that a client has left, until their last streams end. Node sends no PING on a session that is closing, so they stay
+// open. A long stream would otherwise hang for good if its peer froze later.
+
+import type { ClientHttp2Session, ClientHttp2Stream } from "node:http2";
+import { TransportError } from "../transport-errors.js";
+import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
+import { destroySoon } from "./safe-resets.js";
+
+export class DrainingSessions {
+  readonly #streamCounts = new WeakMap<object, number>();
+  readonly #keepAlives = new WeakMap<object, KeepAlive>();
+
+  constructor(private readonly options: KeepAliveOptions & { readonly authority: string }) {}
+
+  /** Must be called for every stream, because Node does not say how many a session has. */
+  count(session: ClientHttp2Session, stream: ClientHttp2Stream): void {
+    this.#streamCounts.set(session, this.#streamsOf(session) + 1);
+    stream.once("close", () => {
+      this.#streamCounts.set(session, this.#streamsOf(session) - 1);
+      this.#closeIfDrained(session);
+    });
+  }
+
+  add(session: ClientHttp2Session): void {
+    const keepAlive = new KeepAlive(session, this.options, (timeoutMs) => {
+      const silence = `${this.options.authority} did not respond to a PING within ${timeoutMs} ms`;
+      keepAlive.stop();
+      destroySoon(session, new TransportError("frozen", silence));
+    });
+    this.#keepAlives.set(session, keepAlive);
+    this.#closeIfDrained(session);
+  }
+
+  dataReceived({ session }: ClientHttp2Stream): void {
+    if (session !== undefined) this.#keepAlives.get(session)?.dataReceived();
+  }
+
+  #streamsOf(session: ClientHttp2Session): number {
+    return this.#streamCounts.get(session) ?? 0;
+  }
+
+  #closeIfDrained(session: ClientHttp2Session): void {
+    const keepAlive = this.#keepAlives.get(session);
+    if (keepAlive === undefined || this.#streamsOf(session) > 0) return;
+    keepAlive.stop();
+    session.close();
+  }
+}
