@@ -4,6 +4,7 @@
 import type { ClientHttp2Session, ClientHttp2Stream } from "node:http2";
 import { TransportError } from "../transport-errors.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
+import type { PatientCalls } from "./patient-calls.js";
 import { destroySoon } from "./safe-resets.js";
 
 export class DrainingSessions {
@@ -21,11 +22,14 @@ export class DrainingSessions {
     });
   }
 
-  add(session: ClientHttp2Session): void {
+  add(session: ClientHttp2Session, patientCalls: PatientCalls): void {
     const keepAlive = new KeepAlive(session, this.options, (timeoutMs) => {
-      const silence = `${this.options.authority} did not respond to a PING within ${timeoutMs} ms`;
+      const problem = `${this.options.authority} did not respond to a PING within ${timeoutMs} ms`;
+      const silence = new TransportError("frozen", problem);
+      const destroy = (): void => destroySoon(session, silence);
       keepAlive.stop();
-      destroySoon(session, new TransportError("frozen", silence));
+      if (patientCalls.isEmpty) destroy();
+      else patientCalls.wait(this.options.clock, silence, destroy);
     });
     this.#keepAlives.set(session, keepAlive);
     this.#closeIfDrained(session);

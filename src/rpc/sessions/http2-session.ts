@@ -267,7 +267,8 @@ export class Http2Session {
     const state = this.#state;
     if (state.kind !== "ready") return;
     this.#enter(IDLE);
-    this.#draining.add(state.session);
+    this.#draining.add(state.session, this.#patientCalls);
+    this.#patientCalls = new PatientCalls();
   }
 
   /** Lets the next call connect, even if an attempt has just failed. */

@@ -49,6 +49,20 @@ describe("a drained session", () => {
     expect(clock.timerCount).toBe(0);
   });
 
+  it("stays open for a patient call while the peer is silent", async () => {
+    const { wire, clock, session, stream } = await open();
+    stream.here.on("error", () => {});
+    const call = new AbortController();
+    const silences: unknown[] = [];
+    void session.keepOpenFor(once(call.signal, "abort"), (silence) => silences.push(silence));
+    session.drain();
+    wire.freeze();
+    await clock.advance(LIMITS.pingIntervalMs + 2 * LIMITS.pingTimeoutMs);
+    expect([silences.length, stream.here.destroyed]).toEqual([1, false]);
+    call.abort();
+    await expectSoon(clock, () => stream.here.destroyed).toBe(true);
+  });
+
   it("fails its streams if the peer freezes", async () => {
     const { wire, clock, session, stream } = await open();
     stream.here.on("error", () => {});
