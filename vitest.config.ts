@@ -56,7 +56,7 @@ interface Project {
 
 /** Vitest starts with the files that were slowest last time, but has no timings in a new checkout. */
 const LONGEST =
-  /\/(memory-limit|addresses|proxies|simulate-\w+|operations|package|crash|templates|embedding|databases|memory-floods|upgrade|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|explore|operator|pairs)\.[^/]*test\.ts$/;
+  /\/(memory-limit|addresses|proxies|simulate-\w+|operations|package|crash|templates|embedding|databases|memory-floods|upgrade|resize|jepsen|partial-failures|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|explore|operator|pairs)\.[^/]*test\.ts$/;
 
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
