@@ -177,6 +177,16 @@ describe.each([
   });
 });
 
+test("a call leaves a stuck node at its first check, although a later call has found that node healthy", async () => {
+  const { faults, write } = fakeCluster("directly");
+  await durationOf(write.program());
+  await vi.advanceTimersByTimeAsync(800);
+  faults[0] = { ...STUCK, stuck: false };
+  const later = delay(systemClock, 300).then(write.program);
+  setTimeout(() => faults.fill(STUCK), 500);
+  expect(await durationOf(Promise.all([write.program(), later]))).toBeLessThan(1_500);
+});
+
 test("a PlacementClient behind a balancer keeps its default deadline if its node needs 3 s to find itself stuck", async () => {
   const { faults, store, write } = fakeCluster("through a balancer");
   await durationOf(write.PlacementClient());

@@ -87,9 +87,7 @@ export class NodeMonitor {
 
   /** Makes the next selection probe the nodes again. */
   invalidate(): void {
-    for (const [endpoint, result] of this.#results) {
-      this.#results.set(endpoint, { ...result, atMs: Number.NEGATIVE_INFINITY });
-    }
+    for (const endpoint of this.#results.keys()) this.#expire(endpoint);
   }
 
   /** Records that the node's connection has fallen silent. A probe in flight may be stuck on it, so the next one does not wait. */
@@ -103,6 +101,8 @@ export class NodeMonitor {
     const others = this.#othersThan(endpoint);
     // Finding out that the members behind a load balancer are out of reach takes a second, so it is done once, in advance.
     if (!this.nodes.isMember(endpoint)) this.#refresh(others.filter((other) => !this.#addresses.has(other)));
+    // A result that is about to expire would delay the verdict by a whole interval.
+    if (this.#recentResult(endpoint, PROBE_INTERVAL_MS / 2) === undefined) this.#expire(endpoint);
     await this.#survey([endpoint], PROBE_INTERVAL_MS);
     // The result may expire while the others are probed.
     const result = this.#recentResult(endpoint);
@@ -137,9 +137,14 @@ export class NodeMonitor {
     return this.#recentResult(endpoint)?.rank ?? Rank.unreachable;
   }
 
-  #recentResult(endpoint: string): ProbeResult | undefined {
+  #expire(endpoint: string): void {
     const result = this.#results.get(endpoint);
-    const isRecent = result !== undefined && systemClock.nowMs() - result.atMs < PROBE_INTERVAL_MS;
+    if (result !== undefined) this.#results.set(endpoint, { ...result, atMs: Number.NEGATIVE_INFINITY });
+  }
+
+  #recentResult(endpoint: string, maxAgeMs = PROBE_INTERVAL_MS): ProbeResult | undefined {
+    const result = this.#results.get(endpoint);
+    const isRecent = result !== undefined && systemClock.nowMs() - result.atMs < maxAgeMs;
     return isRecent ? result : undefined;
   }
 

@@ -3,7 +3,7 @@
 
 import { Bag } from "../../../util/ring-map.js";
 import type { RaftLog } from "../../core/log/raft-log.js";
-import type { LogIndex, Term } from "../../core/types.js";
+import { type LogIndex, maxOf, type Term } from "../../core/types.js";
 import { memberIds } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
@@ -38,7 +38,7 @@ export interface ProgressParts {
   >;
   readonly applying: () => Operation | undefined;
   readonly isWriting: () => boolean;
-  readonly log: Pick<RaftLog, "lastIndex">;
+  readonly log: Pick<RaftLog, "committed" | "lastIndex">;
   /** Undefined if this replica never sleeps. */
   readonly liveness: Pick<PeerLiveness, "isAlive"> | undefined;
   /** See `ElectionGrace.ms`. */
@@ -66,12 +66,13 @@ export class ProgressMonitor {
   ) {}
 
   get stuck(): Stuck | undefined {
-    const { impairment, settings } = this.context;
+    const { applied, impairment, settings } = this.context;
     if (impairment !== undefined) return { cause: "impaired", message: impairment.message };
     const limitMs = STUCK_TIMEOUTS * settings.electionTimeoutMs;
     const waitedMs = Math.round(this.#confirmationWaitMs - this.parts.graceMs());
     if (waitedMs >= limitMs) return { cause: "unconfirmed", message: this.#whyUnconfirmed(), waitedMs };
-    if (this.#unappliedForMs < limitMs || this.context.applied !== this.#applied) return undefined;
+    const isStalled = this.#unappliedForMs >= limitMs && applied === this.#applied;
+    if (!isStalled || applied >= this.parts.reads.confirmedIndex) return undefined;
     return { cause: "notApplying", message: this.#whyNotApplying() };
   }
 
@@ -124,12 +125,15 @@ export class ProgressMonitor {
     return Math.min(this.#unconfirmedForMs, (STUCK_TIMEOUTS - 1) * settings.electionTimeoutMs);
   }
 
+  /** A stall counts before a read arrives, so that a replica with few reads is judged as soon as one with many. */
   #isApplyingStalled(): boolean {
     const { applied, applyLag, leaderId } = this.context;
-    if (applied >= this.parts.reads.confirmedIndex || applied !== this.#applied) return false;
+    const { log, reads } = this.parts;
+    const needed = maxOf(reads.confirmedIndex, log.committed);
+    if (applied >= needed || applied !== this.#applied) return false;
     const operation = this.parts.applying();
     // Missing entries cannot arrive during an election.
-    if (operation === undefined) return leaderId !== undefined;
+    if (operation === undefined) return leaderId !== undefined || applied < log.committed;
     // A command that no member has finished is slow everywhere, so no other node would serve better.
     return operation.progressMs <= this.#checkedMs && applyLag.furthestApplied > applied;
   }

@@ -156,6 +156,17 @@ test.each<{ fault: string; cause: string; says: string; begin: (scene: Scene) =>
   },
 );
 
+test("a follower whose disk has hung for two election timeouts is stuck at its first read", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const release = holdDisk(follower);
+  await group.propose(leader.id, "x");
+  await group.clock.advance(2.5 * ELECTION_MS);
+  expect(follower.node.stuck).toBeUndefined();
+  expect(await probeFor(group, 2 * TICK_MS)).toEqual([`${follower.id} notApplying`]);
+  release();
+  await group.stop();
+});
+
 test("a node is unready five seconds after a probe whose read was never confirmed", async () => {
   const { group, follower } = await settledGroup();
   mute(group, follower);
