@@ -1,34 +1,27 @@
 // Three processes of examples/placement-center serve brokers and a writer while a broker dies, the leader is killed during its
 // failover, and a node is added. EXAMPLE_PARTITIONS and EXAMPLE_BROKERS set the size.
 
-import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client, createClient, type Transport } from "@connectrpc/connect";
+import { createClient, type Transport } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { type Placement, PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
-import type { machine } from "../../../examples/placement-center/machine.js";
-import {
-  clusterTransport,
-  connectDatabase,
-  type HeldLease,
-  type RemoteDatabase,
-  resumeStream,
-} from "../../../src/client.js";
+import { clusterTransport, resumeStream } from "../../../src/client.js";
 import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { freePorts } from "../../support/ports.js";
-import type { TestProcess } from "../../support/test-process.js";
-import { connect, installExample, nodeVariables, run } from "./support.js";
+import { TestProcess } from "../../support/test-process.js";
+import type { Report } from "./broker-process.js";
+import { compile, connect, installExample, nodeVariables, run } from "./support.js";
 
 const PARTITIONS = Number(process.env["EXAMPLE_PARTITIONS"] ?? 12_000);
 const BROKERS = Number(process.env["EXAMPLE_BROKERS"] ?? 4);
+/** A hundred processes do not fit on a small machine, and a hundred loads block one event loop for longer than a lease lasts. */
+const BROKERS_PER_PROCESS = 10;
 const PARTITIONS_PER_TOPIC = 1_000;
 const TIMEOUT_MS = 300_000 + PARTITIONS;
 /** The limit for all nodes together. Copies of half a million partitions would take more. */
 const MAX_HEAP_GROWTH_MIB = 48;
 const HEAP_PROBE = `process.on("SIGUSR2", () => { gc(); console.log("heap", String(process.memoryUsage().heapUsed)); })`;
 const NODE_ARGS = ["--expose-gc", "--import", `data:text/javascript,${HEAP_PROBE}`, "main.mjs"];
-
-type PlacementClient = Client<typeof PlacementService>;
 
 const nameOf = ({ topic, partition }: Placement): string => `${topic}/${partition}`;
 
@@ -42,10 +35,8 @@ class Background {
     work.catch((error: unknown) => this.#failure.abort(error));
   }
 
-  async time(kind: "write" | "heartbeat", call: Promise<unknown>): Promise<void> {
-    const startedMs = performance.now();
-    await call;
-    this.slowestMs[kind] = Math.max(this.slowestMs[kind], Math.round(performance.now() - startedMs));
+  record(kind: "write" | "heartbeat", tookMs: number): void {
+    this.slowestMs[kind] = Math.max(this.slowestMs[kind], Math.round(tookMs));
   }
 
   async until(condition: () => boolean | Promise<boolean>, intervalMs = 10): Promise<void> {
@@ -56,104 +47,38 @@ class Background {
   }
 }
 
-type OnPlacement = (name: string) => void;
-
-/** Each broker renews and loads on its one client. They share this process, because a hundred would not fit on a small machine. */
-abstract class Broker {
-  readonly partitions = new Set<string>();
-  isAlive = true;
-
-  constructor(readonly id: number) {}
-
-  /** Registers, and renews until it dies. The test fails if its lease ends before that. */
-  abstract register(background: Background): Promise<void>;
-  abstract follow(onPlacement: OnPlacement): Promise<void>;
-
-  die(): void {
-    this.isAlive = false;
-  }
+interface Broker {
+  readonly id: number;
+  readonly partitions: Set<string>;
+  onPlacement?: (name: string) => void;
 }
 
-class DatabaseBroker extends Broker {
-  readonly #db: RemoteDatabase<typeof machine>;
-  #lease: HeldLease | undefined;
-
-  constructor(id: number, endpoints: string[]) {
-    super(id);
-    this.#db = connectDatabase<typeof machine>({ endpoints, deadlineMs: 60_000 });
-    onTestFinished(() => this.#db.close());
-  }
-
-  async register(background: Background): Promise<void> {
-    const { id, epoch } = await this.#db.commands.registerBroker({
-      id: this.id,
-      address: `broker-${this.id}:9092`,
-    });
-    const keepHolding = async (): Promise<void> => {
-      while (this.isAlive) {
-        this.#lease = await this.#db.leases.brokers.hold(id, epoch);
-        if (!this.isAlive) return this.#lease.abandon();
-        await once(this.#lease.signal, "abort");
-        // On a busy machine, the leader can stall for so long that a broker pauses.
-        if (this.isAlive) background.pauses += 1;
-      }
-    };
-    background.add(keepHolding());
-  }
-
-  override die(): void {
-    super.die();
-    this.#lease?.abandon();
-  }
-
-  async follow(onPlacement: OnPlacement): Promise<void> {
-    for await (const { rows } of await this.#db.views.ofBroker({ id: this.id })) {
-      for (const { key, deleted } of rows) {
-        const name = key.join("/");
-        if (!deleted) {
-          this.partitions.add(name);
-          onPlacement(name);
-        } else if (this.isAlive) this.partitions.delete(name);
-      }
+/** Resolves when the brokers have registered. They begin to load when their process receives a message. */
+async function startBrokers(
+  folder: string,
+  endpoints: string[],
+  brokers: Broker[],
+  background: Background,
+): Promise<TestProcess> {
+  const env = { ENDPOINTS: endpoints.join(), IDS: brokers.map(({ id }) => id).join() };
+  const running = new TestProcess(process.execPath, ["broker-process.mjs"], { cwd: folder, env, ipc: true });
+  onTestFinished(() => running.kill());
+  background.add(running.finished.then(({ stderr }) => expect(running.exit, stderr).toBe("SIGKILL")));
+  running.child.on("message", (report: Report) => {
+    if (report.kind === "pause") background.pauses += 1;
+    if (report.kind === "heartbeat") background.record("heartbeat", report.tookMs);
+    if (report.kind !== "update") return;
+    const { partitions, onPlacement } = brokers.find(({ id }) => id === report.id) ?? expect.fail();
+    if (report.reset) partitions.clear();
+    for (const [name, isOwn] of report.rows) {
+      if (isOwn) {
+        partitions.add(name);
+        onPlacement?.(name);
+      } else partitions.delete(name);
     }
-  }
-}
-
-class ServiceBroker extends Broker {
-  readonly #client: PlacementClient;
-
-  constructor(id: number, endpoints: string[]) {
-    super(id);
-    this.#client = createClient(PlacementService, connectToCluster(endpoints));
-  }
-
-  async register(background: Background): Promise<void> {
-    const session = await this.#client.registerBroker({ id: this.id, address: `broker-${this.id}:9092` });
-    const sendHeartbeats = async (): Promise<void> => {
-      for (; this.isAlive; await sleep(1_000))
-        await background.time("heartbeat", this.#client.heartbeat(session));
-    };
-    background.add(sendHeartbeats());
-  }
-
-  async follow(onPlacement: OnPlacement): Promise<void> {
-    const updates = resumeStream(this.#client.watch, { brokerId: this.id }, ({ index, cursor }) => ({
-      after: index,
-      cursor,
-    }));
-    for await (const { reset, placements } of updates) {
-      if (reset) this.partitions.clear();
-      for (const placement of placements) {
-        // The test keeps the dead broker's count, as a broker that has really died would.
-        if (placement.brokerId !== this.id) {
-          if (this.isAlive) this.partitions.delete(nameOf(placement));
-          continue;
-        }
-        this.partitions.add(nameOf(placement));
-        onPlacement(nameOf(placement));
-      }
-    }
-  }
+  });
+  await running.says(/registered/);
+  return running;
 }
 
 function connectToCluster(endpoints: string[]): Transport {
@@ -205,12 +130,17 @@ test("no write is lost, and every broker gets its partitions, while a broker die
   const patience = { timeout: TIMEOUT_MS, interval: 100 };
   await expect.poll(voters, patience).toHaveLength(3);
 
-  const brokerWith = (id: number): Broker =>
-    id % 2 === 0 ? new ServiceBroker(id, endpoints) : new DatabaseBroker(id, endpoints);
+  const brokerWith = (id: number): Broker => ({ id, partitions: new Set() });
   const dead = brokerWith(BROKERS);
   const survivors = Array.from({ length: BROKERS - 1 }, (_, at) => brokerWith(at + 1));
   const brokers = [...survivors, dead];
-  for (const broker of brokers) await broker.register(background);
+  await compile(import.meta.dirname, ["broker-process"], folder);
+  const doomed = await startBrokers(folder, endpoints, [dead], background);
+  const processes = [doomed];
+  for (let first = 0; first < survivors.length; first += BROKERS_PER_PROCESS) {
+    const some = survivors.slice(first, first + BROKERS_PER_PROCESS);
+    processes.push(await startBrokers(folder, endpoints, some, background));
+  }
   const acknowledged = new Map<string, number>();
   const createTopic = async (name: string, partitions: number): Promise<void> => {
     const { placements } = await client.createTopic({ name, partitions });
@@ -230,18 +160,20 @@ test("no write is lost, and every broker gets its partitions, while a broker die
   let isWriting = true;
   const writer = (async () => {
     for (let topic = 0; isWriting; topic += 1) {
-      await background.time("write", createTopic(`payments-${topic}`, 3));
+      const sentMs = performance.now();
+      await createTopic(`payments-${topic}`, 3);
+      background.record("write", performance.now() - sentMs);
       await sleep(50);
     }
   })();
   background.add(writer);
   let moved = 0;
-  for (const broker of brokers) {
-    const onPlacement = (name: string): void => {
-      if (broker !== dead && acknowledged.get(name) === dead.id) moved += 1;
+  for (const broker of survivors) {
+    broker.onPlacement = (name) => {
+      if (acknowledged.get(name) === dead.id) moved += 1;
     };
-    background.add(broker.follow(onPlacement));
   }
+  for (const { child } of processes) child.send("load");
   const haveAll = (some: Broker[]) =>
     some.reduce((sum, { partitions }) => sum + partitions.size, 0) >= acknowledged.size;
   await background.until(() => haveAll(brokers));
@@ -250,7 +182,7 @@ test("no write is lost, and every broker gets its partitions, while a broker die
   const growthMib = heaps.reduce((sum, heap, at) => sum + heap - (heapsBefore[at] ?? 0), 0);
   expect.soft(growthMib, "no node holds copies for the brokers").toBeLessThan(MAX_HEAP_GROWTH_MIB);
 
-  dead.die();
+  await doomed.kill();
   await background.until(() => moved > 0);
   const { leaderId } = await metrics.leader({});
   const leader = (await voters()).find(({ id }) => id === leaderId)?.address ?? "";

@@ -24,12 +24,15 @@ export async function installExample(checkout = PROJECT_ROOT): Promise<string> {
   symlinkSync(checkout, join(folder, "node_modules/raft-node"));
   for (const scope of ["node_modules/@bufbuild", "node_modules/@connectrpc"])
     symlinkSync(join(checkout, scope), join(folder, scope));
+  await compile(join(checkout, "examples/placement-center"), ["main", "broker", "gen/placement_pb"], folder);
+  return folder;
+}
+
+/** Bundles each NAME.ts of `sources` into NAME.mjs of an installed example. */
+export async function compile(sources: string, names: string[], folder: string): Promise<void> {
   await build({
-    absWorkingDir: checkout,
-    entryPoints: ["main", "broker", "gen/placement_pb"].map((out) => ({
-      in: `examples/placement-center/${out}.ts`,
-      out,
-    })),
+    absWorkingDir: sources,
+    entryPoints: names.map((out) => ({ in: `./${out}.ts`, out })),
     outdir: folder,
     outExtension: { ".js": ".mjs" },
     bundle: true,
@@ -37,7 +40,6 @@ export async function installExample(checkout = PROJECT_ROOT): Promise<string> {
     packages: "external",
     tsconfigRaw: {},
   });
-  return folder;
 }
 
 export function run(
