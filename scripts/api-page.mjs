@@ -114,7 +114,7 @@ function membersOf(symbol, checker) {
     type.isUnion() ? [] : checker.getPropertiesOfType(type),
   ].flat();
   return members.flatMap((member) =>
-    (member.declarations ?? []).filter(isPublic).map((node) => {
+    shownDeclarations(member).map((node) => {
       const signature = codeOf(node)
         .replace(/\/\*\*.*?\*\//gs, "")
         .replace(/\s+/g, " ");
@@ -125,6 +125,13 @@ function membersOf(symbol, checker) {
       return { name: member.name, item };
     }),
   );
+}
+
+/** A member that depends on a conditional type has a declaration in each branch. Only the documented ones are meant for readers. */
+function shownDeclarations(member) {
+  const all = [...new Set(member.declarations)].filter(isPublic);
+  const documented = all.filter((node) => commentOf(node) !== "" || node.parameters !== undefined);
+  return documented.length > 0 ? documented : all;
 }
 
 function isPublic(node) {
