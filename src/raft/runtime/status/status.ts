@@ -36,7 +36,7 @@ export interface Stuck {
    * The condition that was found.
    * - `impaired`: see `NodeStatus.impairment`.
    * - `unconfirmed`: reads have waited for two election timeouts, and none was confirmed.
-   * - `notApplying`: a confirmed read has waited for two election timeouts, and applying has not advanced.
+   * - `notApplying`: a confirmed read waits, and applying has been behind without advancing for two election timeouts.
    */
   readonly cause: "impaired" | "unconfirmed" | "notApplying";
   /** Describes the cause for operators. */
