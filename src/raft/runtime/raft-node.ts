@@ -221,7 +221,7 @@ export class RaftNode implements AsyncDisposable {
 
   /**
    * On a leader, returns whether the member can take over writes, according to its last report. It cannot if it lacks disk space,
-   * is slow or impaired, or is about to stop.
+   * is slow or impaired, knows that it reaches no majority, or is about to stop.
    */
   hasFreeSpace(id: NodeId): boolean {
     return this.#runtime.peers.hasFreeSpace(id);

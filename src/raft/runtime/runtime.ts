@@ -501,7 +501,7 @@ export class Runtime implements NodeContext {
       maxInFlight: this.settings.limits.maxReadysInFlight,
       tickIntervalMs: this.settings.tickIntervalMs,
       appendMonitor: this.#health.appends,
-      isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,
+      isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving && this.sleep?.isCutOff !== true,
       applyLag: this.applyLag,
       isAwaited: () => this.options.isAwaited?.() ?? true,
       mark: (messages) => {

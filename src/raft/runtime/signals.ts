@@ -12,7 +12,7 @@ import { BOOTSTRAP_TERM } from "./membership/membership.js";
 
 const DECLINES_LEADERSHIP = 1n;
 
-/** Tells the leader that this node should not lead: it is out of space, slow, impaired, or about to stop. */
+/** Tells the leader that this node should not lead: it is out of space, slow, impaired, cut off from a majority, or about to stop. */
 export function markDeclinesLeadership(messages: readonly Message[]): void {
   for (const message of messages) if (respondsToLeader(message)) message.priority = DECLINES_LEADERSHIP;
 }

@@ -22,6 +22,7 @@ import { asksForVote, isRoutine } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
 import type { Cancel, PeerLiveness } from "../ports.js";
 import {
+  acceptsLeadership,
   confirmsRead,
   encodeAsleep,
   INTRODUCTION,
@@ -65,6 +66,8 @@ const NO_MARK: Uint8Array = new Uint8Array(0);
 
 export class Sleep {
   #state: State = AWAKE;
+  /** Whether the last response to the leader has declined leadership because of `isCutOff`. The group wakes to take that back. */
+  #wasCutOff = false;
   readonly #activity: Activity;
   readonly #members: Members;
   readonly #leader: LeaderWatch;
@@ -103,6 +106,11 @@ export class Sleep {
   /** Whether the node sleeps, and has seen no write or read for so long that all commit notices have arrived. */
   get isUnused(): boolean {
     return isSleeping(this.#state) && !this.#activity.isInUse;
+  }
+
+  /** See `Members.isCutOff`. A transfer to this node would only depose a leader that works. */
+  get isCutOff(): boolean {
+    return this.#members.isCutOff;
   }
 
   /** A member begins asleep, and looks for its leader when its job begins. */
@@ -212,6 +220,8 @@ export class Sleep {
   /** Writes the sleep signals into heartbeats and their responses. */
   mark(messages: readonly Message[]): void {
     for (const message of messages) {
+      const accepts = acceptsLeadership(message);
+      if (accepts !== undefined) this.#wasCutOff = !accepts && this.isCutOff;
       if (confirmsRead(message)) continue;
       if (message.msgType === MessageType.MsgHeartbeat) message.context = this.#agreement.mark ?? NO_MARK;
       if (message.msgType !== MessageType.MsgHeartbeatResponse) continue;
@@ -322,8 +332,9 @@ export class Sleep {
     if (!members.hasLeader) return members.hasAliveQuorum ? "catchUp" : "retry";
     if (this.#isLeaderInDoubt) return this.#activity.isInUse ? "caller" : "leader";
     if (this.#watchdog.isOverdue) return this.#activity.hasCaller ? "caller" : "overdue";
-    const hasNewcomer = this.#leads ? this.#agreement.lacksMember : members.returnedLeaders.length > 0;
-    return hasNewcomer ? "catchUp" : undefined;
+    if (this.#leads) return this.#agreement.lacksMember ? "catchUp" : undefined;
+    const hasReconnected = this.#wasCutOff && !members.isCutOff;
+    return hasReconnected || members.returnedLeaders.length > 0 ? "catchUp" : undefined;
   }
 
   #setAlarm(): void {

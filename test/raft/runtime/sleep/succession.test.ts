@@ -132,3 +132,27 @@ test("a successor without responses alternates with the other voter for one time
   expect(requestCount()).toBeLessThanOrEqual(5);
   await group.stop();
 });
+
+test.each([
+  { ids: [1n, 2n, 3n], lost: [3n], accepts: true },
+  { ids: [1n, 2n, 3n, 4n, 5n], lost: [3n, 4n], accepts: true },
+  { ids: [1n, 2n, 3n, 4n, 5n], lost: [3n, 4n, 5n], accepts: false },
+])(
+  "a follower declines leadership only while it reaches no majority (of $ids, it has lost $lost)",
+  async ({ ids, lost, accepts }) => {
+    const { group, leader } = await ledGroup(ids);
+    await untilAsleep(group);
+    const liveness = new TestLiveness();
+    await group.restart(group.crash(2n), { liveness });
+    for (const id of lost) liveness.lose(id);
+    await group.propose(leader.id, "x");
+    await group.clock.advance(2 * QUIET_MS);
+    await untilAsleep(group);
+    expect(leader.node.acceptsLeadership(2n)).toBe(accepts);
+    liveness.revive(3n);
+    await group.clock.advance(TICK_MS);
+    await untilAsleep(group);
+    expect(leader.node.acceptsLeadership(2n)).toBe(true);
+    await group.stop();
+  },
+);
