@@ -46,11 +46,11 @@ export class Members {
     return this.hasQuorum((id) => this.parts.liveness.isAlive(id));
   }
 
-  /** Whether this node reaches its leader, but too few other members to win an election. */
+  /** Whether this voter reaches its leader, but too few other members to win an election. */
   get isCutOff(): boolean {
     const { id: self, node, liveness } = this.parts;
     const leader = leaderOf(node.raft);
-    if (leader === NO_NODE || leader === self) return false;
+    if (leader === NO_NODE || leader === self || !node.raft.tracker.isVoter(self)) return false;
     const isReached = (id: NodeId): boolean => id === self || id === leader || liveness.isAlive(id);
     return !node.raft.tracker.ids().every(isReached) && !this.hasQuorum(isReached);
   }

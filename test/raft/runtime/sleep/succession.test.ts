@@ -156,3 +156,21 @@ test.each([
     await group.stop();
   },
 );
+
+test("a learner that reaches a majority again wakes no group", async () => {
+  const { group, leader } = await ledGroup([1n, 2n, 3n]);
+  const liveness = new TestLiveness();
+  await group.add(4n);
+  await group.settled(leader.node.addLearner(4n, addressOf(4n)));
+  await group.clock.advance(QUIET_MS);
+  const { node } = await group.restart(group.crash(4n), { liveness });
+  for (const id of [2n, 3n]) liveness.lose(id);
+  await group.propose(leader.id, "x");
+  await group.clock.advance(2 * QUIET_MS);
+  await untilAsleep(group);
+  const { messagesSent } = node.metrics.counters;
+  liveness.revive(3n);
+  await group.clock.advance(QUIET_MS);
+  expect(node.metrics.counters.messagesSent).toBe(messagesSent);
+  await group.stop();
+});
