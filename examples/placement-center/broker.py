@@ -42,6 +42,10 @@ T = TypeVar("T")
 class Rejected(Exception):
     """The registration was refused, or the lease has ended."""
 
+    def __init__(self, rejection_text: str) -> None:
+        code, message, *_ = json.loads(rejection_text)
+        super().__init__(f"{code}: {message}")
+
 
 class Connection:
     """A channel to one node at a time."""
@@ -238,4 +242,7 @@ async def main() -> None:
 
 if __name__ == "__main__":
     sys.stdout.reconfigure(line_buffering=True)
-    asyncio.run(main())
+    try:
+        asyncio.run(main())
+    except Rejected as rejection:
+        sys.exit(f"broker {ID} exits: {rejection}")
