@@ -75,7 +75,7 @@ export const RUNNING_REMEDIES = {
     when: "a node cannot serve",
     see: "reference/special-cases.md#a-node-that-cannot-serve",
     options: () => [
-      option`${CHECK_AGAIN}: a lost state is fetched from the leader`,
+      option`${CHECK_AGAIN}: a hang may end, and a lost state is fetched from the leader`,
       option`if it has failed, or something still hangs, check the node's log and disk, then restart it`,
     ],
   },
