@@ -101,15 +101,7 @@ upgradeTest("brokers of both versions follow their partitions through an upgrade
   await secondBroker.stop();
   const newerBroker = run(newer, ["broker.mjs"], { ENDPOINTS, ID: "2" });
   await holds(newerBroker, 500);
-  await runOk([
-    "call",
-    "deleteTopic",
-    '{"name":"orders"}',
-    "--endpoints",
-    ENDPOINTS,
-    "--deadline-ms",
-    "30000",
-  ]);
+  await runOk(["call", "deleteTopic", '{"name":"orders"}', "--endpoints", ENDPOINTS]);
   for (const broker of [olderBroker, newerBroker]) await holds(broker, 0);
 });
 
