@@ -55,6 +55,11 @@ export interface Config {
    * and relies on no clock. It takes effect between nodes that both set it. Default false.
    */
   readonly fastFollowerReads?: boolean;
+  /**
+   * Repeats a probe without its entries while it is in flight. Otherwise every heartbeat response, also that of a read, sends them
+   * again, which can fill a thin link. A lost probe then costs one more round trip. Default false.
+   */
+  readonly emptyProbeRetries?: boolean;
   /** Skips the empty MsgAppend that would only notify followers of a new commit index. Default false. */
   readonly skipBcastCommit: boolean;
   /** Adds new entries to a MsgAppend that `ready()` has not yet returned. Default false. */
@@ -102,6 +107,7 @@ export const DEFAULT_CONFIG: Omit<Config, "id" | "randomInt"> = Object.freeze({
   maxElectionTick: 0,
   readOnlyOption: "safe",
   fastFollowerReads: false,
+  emptyProbeRetries: false,
   skipBcastCommit: false,
   batchAppend: false,
   priority: 0n,

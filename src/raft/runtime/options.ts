@@ -119,6 +119,7 @@ type OwnConfig =
   | "randomInt"
   | "disableProposalForwarding"
   | "fastFollowerReads"
+  | "emptyProbeRetries"
   | "readOnlyOption"
   | "maxApplyUnpersistedLogLimit";
 
@@ -281,6 +282,7 @@ export function raftConfig(
     applied,
     disableProposalForwarding: true,
     fastFollowerReads: true,
+    emptyProbeRetries: true,
     readOnlyOption: "safe",
     maxApplyUnpersistedLogLimit: 0,
   };

@@ -76,6 +76,7 @@ export class Replica {
         preVote: false,
         checkQuorum: false,
         fastFollowerReads: true,
+        emptyProbeRetries: true,
         ...scenario.config,
       },
       this.storage,

@@ -2,12 +2,18 @@
 
 import type { Message } from "../../../../gen/eraftpb_pb.js";
 import type { Progress } from "../../tracker/progress.js";
-import { ACCEPTED, type StepOutcome } from "../../types.js";
+import { ACCEPTED, type NodeId, type StepOutcome } from "../../types.js";
 import { sendTimeoutNow } from "../election/transfer.js";
 import { confirmReads } from "../reads/read-index.js";
 import { emitTrace, type LeaderRole, type RaftState } from "../state.js";
 import { maybeCommit } from "./commit.js";
-import { broadcastAppend, sendAppend, sendAppendAggressively, shouldBroadcastCommit } from "./replication.js";
+import {
+  broadcastAppend,
+  repeatProbeWithoutEntries,
+  sendAppend,
+  sendAppendAggressively,
+  shouldBroadcastCommit,
+} from "./replication.js";
 
 /** Handles a message about one tracked peer. */
 type ProgressHandler = (
@@ -128,11 +134,16 @@ export function handleHeartbeatResponse(
 ): StepOutcome {
   progress.recentActive = true;
   progress.updateCommitted(message.commit);
-  progress.resume();
-  const lacksSomething = progress.matched < raft.log.lastIndex() || progress.pendingRequestSnapshot !== 0n;
-  if (lacksSomething || progress.state === "Probe") sendAppend(raft, message.from);
+  resumeReplication(raft, message.from, progress);
   confirmReads(raft, leader, message);
   return ACCEPTED;
+}
+
+function resumeReplication(raft: RaftState, to: NodeId, progress: Progress): void {
+  if (raft.settings.emptyProbeRetries && repeatProbeWithoutEntries(raft, to, progress)) return;
+  progress.resume();
+  const lacksSomething = progress.matched < raft.log.lastIndex() || progress.pendingRequestSnapshot !== 0n;
+  if (lacksSomething || progress.state === "Probe") sendAppend(raft, to);
 }
 
 /** Handles the transport's report on a snapshot transfer. raft-rs: `handle_snapshot_status`. */

@@ -1,11 +1,11 @@
 // The messages that a leader initiates: appends, heartbeats, and snapshots for peers that cannot catch up from the log.
 
-import { type Entry, MessageType } from "../../../../gen/eraftpb_pb.js";
+import { type Entry, type Message, MessageType } from "../../../../gen/eraftpb_pb.js";
 import { InvariantViolation, StorageError } from "../../errors.js";
 import type { GetEntriesContext } from "../../log/storage.js";
 import { copySnapshot, entriesSize, NO_BYTES, newMessage, snapshotPosition } from "../../messages.js";
 import type { Progress } from "../../tracker/progress.js";
-import { minOf, type NodeId } from "../../types.js";
+import { type LogIndex, minOf, type NodeId, type Term } from "../../types.js";
 import { hasPendingConfChange } from "../membership/proposed-changes.js";
 import { send } from "../outbox.js";
 import { encodeToken } from "../reads/read-queue.js";
@@ -60,15 +60,35 @@ function maybeSendAppend(
   if (entries.length === 0 && !allowEmpty) return false;
   const bytes = entriesSize(entries);
   if (raft.settings.batchAppend && addToOpenAppend(raft, to, progress, entries, bytes)) return true;
-  const message = newMessage(MessageType.MsgAppend, to);
-  message.index = previousIndex;
-  message.logTerm = previousTerm;
-  message.commit = raft.log.committed;
+  const message = emptyAppend(raft, to, previousIndex, previousTerm);
   message.entries = [...entries];
   progress.sentEntries(entries.length, bytes);
   send(raft, message);
   if (raft.settings.batchAppend) raft.outbox.keepOpen({ message, bytes });
   return true;
+}
+
+/**
+ * Repeats the probe in flight without its entries, and leaves the peer paused. If the probe was lost, the response to this one
+ * takes its place.
+ * @returns false if no probe is in flight, or the peer needs a snapshot instead.
+ */
+export function repeatProbeWithoutEntries(raft: RaftState, to: NodeId, progress: Progress): boolean {
+  const isInFlight = progress.state === "Probe" && progress.paused && progress.inflights.capacity > 0;
+  if (!isInFlight || progress.pendingRequestSnapshot !== 0n) return false;
+  const previousIndex = progress.nextIdx - 1n;
+  const previousTerm = raft.log.maybeTerm(previousIndex);
+  if (previousTerm === undefined) return false;
+  send(raft, emptyAppend(raft, to, previousIndex, previousTerm));
+  return true;
+}
+
+function emptyAppend(raft: RaftState, to: NodeId, previousIndex: LogIndex, previousTerm: Term): Message {
+  const message = newMessage(MessageType.MsgAppend, to);
+  message.index = previousIndex;
+  message.logTerm = previousTerm;
+  message.commit = raft.log.committed;
+  return message;
 }
 
 const NO_ENTRIES: readonly Entry[] = [];

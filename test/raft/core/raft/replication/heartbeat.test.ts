@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "vitest";
 import { MemoryStorage, MessageType, newMessage } from "../../../../../src/raft/core/index.js";
-import { ack, fromPeer, heartbeatResponse, ofType } from "../../../../support/peer-messages.js";
+import { ack, fromPeer, heartbeatResponse, ofType, rejection } from "../../../../support/peer-messages.js";
 import { snapshotOf, TestNode } from "../../../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
@@ -85,5 +85,51 @@ describe("a heartbeat response", () => {
     leader.takeMessages();
     leader.step(heartbeatResponse(leader, 2));
     expect(leader.takeMessages()).toEqual([]);
+  });
+});
+
+describe("with emptyProbeRetries, a heartbeat response", () => {
+  /** Returns a leader whose probe with entry 4 is in flight. */
+  function probing(): TestNode {
+    const config = { emptyProbeRetries: true };
+    const leader = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 2n, 3n], config }).forceLeader();
+    leader.step(heartbeatResponse(leader, 2));
+    leader.takeMessages();
+    return leader;
+  }
+
+  test("repeats a probe without its entries, also after new proposals", () => {
+    const leader = probing();
+    for (const attempt of [1, 2]) {
+      leader.step(heartbeatResponse(leader, 2));
+      leader.propose("x");
+      expect(leader.takeMessages(), `attempt ${attempt}`).toMatchObject([
+        { msgType: MessageType.MsgAppend, index: 3n, logTerm: 3n, entries: [] },
+      ]);
+    }
+  });
+
+  test.each([
+    { reaction: "accepts", respond: (leader: TestNode) => ack(leader, 2, 3n), sent: [4n] },
+    { reaction: "rejects", respond: (leader: TestNode) => rejection(leader, 2, 3n, 1n), sent: [2n, 3n, 4n] },
+  ])("gets the entries of a lost probe sent once if the peer $reaction its retries", ({ respond, sent }) => {
+    const leader = probing();
+    leader.step(heartbeatResponse(leader, 2));
+    leader.step(heartbeatResponse(leader, 2));
+    leader.step(respond(leader));
+    leader.step(respond(leader));
+    expect(leader.takeMessages().flatMap(({ entries }) => entries.map(({ index }) => index))).toEqual(sent);
+  });
+
+  test("sends a snapshot again that has failed", () => {
+    const storage = new MemoryStorage();
+    storage.applySnapshot(snapshotOf(10n, 1n, VOTERS));
+    const leader = new TestNode(1n, { storage, config: { emptyProbeRetries: true } }).forceLeader();
+    leader.step(heartbeatResponse(leader, 2));
+    leader.step(rejection(leader, 2, 10n, 0n));
+    expect(ofType(leader.takeMessages(), MessageType.MsgSnapshot)).toHaveLength(1);
+    leader.act((raw) => raw.reportSnapshot(2n, "failure"));
+    leader.step(heartbeatResponse(leader, 2));
+    expect(leader.takeMessages()).toMatchObject([{ msgType: MessageType.MsgSnapshot }]);
   });
 });
