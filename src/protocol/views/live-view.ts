@@ -40,6 +40,8 @@ export interface ViewSource {
 }
 
 const DEFAULT_MAX_BYTES = 256 * 1024 * 1024;
+/** How often the opening gets a new deadline, because a load that had made progress was interrupted. */
+const MAX_EXTENSIONS = 5;
 const REOPENING: Backoff = { firstMs: 200, longestMs: 4_000 };
 /** A proxy may pass the request of `sync` to another node than that of the stream, so it is repeated. */
 const REMINDING: Backoff = { firstMs: 50, longestMs: 1_000 };
@@ -67,6 +69,8 @@ export class LiveView implements View {
   /** The current stream, once the copy has had a complete update from it. The signal aborts when the stream ends. */
   #stream: AbortSignal | undefined;
   #isLoading = false;
+  /** Whether the latest load has received any rows. */
+  #hasLoadedRows = false;
   /** They are called after each complete update, when a load begins, and when a stream or the view ends. */
   readonly #listeners = new Set<() => void>();
   #store: ViewStore | undefined;
@@ -78,10 +82,7 @@ export class LiveView implements View {
     source.stopped.throwIfAborted();
     const view = new LiveView(name, source, options);
     view.#follow(deadlineMs).catch((error: unknown) => view.#fail(toError(error)));
-    const ended = view.#ending.signal;
-    await view.#until(() => view.#tables !== undefined, ended, deadlineMs);
-    // A load may take as long as its size requires.
-    await view.#until(() => view.#tables !== undefined || !view.#isLoading, ended);
+    await view.#firstLoad(deadlineMs);
     if (view.#tables === undefined) view.#fail(view.#timeout("open", deadlineMs, source.problem?.code));
     view.#requireOpen(signal);
     // A program that waits without a limit for the opening must still hear of a later outage.
@@ -178,6 +179,25 @@ export class LiveView implements View {
     }
   }
 
+  /** Resolves when the copy is complete, the view has ended, or no load has begun in time. */
+  async #firstLoad(deadlineMs: number): Promise<void> {
+    const { clock } = this.#source;
+    const ended = this.#ending.signal;
+    const isComplete = (): boolean => this.#tables !== undefined;
+    let endMs = clock.nowMs() + deadlineMs;
+    let extensions = 0;
+    while (
+      await this.#until(() => isComplete() || this.#isLoading, ended, Math.max(0, endMs - clock.nowMs()))
+    ) {
+      // A load may take as long as its size requires.
+      await this.#until(() => isComplete() || !this.#isLoading, ended);
+      if (isComplete()) return;
+      if (!this.#hasLoadedRows || extensions === MAX_EXTENSIONS) continue;
+      extensions += 1;
+      endMs = clock.nowMs() + deadlineMs;
+    }
+  }
+
   async #follow(firstDeadlineMs: number): Promise<void> {
     const source = this.#source;
     const ended = this.#ending.signal;
@@ -213,6 +233,8 @@ export class LiveView implements View {
       this.#fail(toError(error));
     }
     this.#isLoading ||= update.reset;
+    if (update.reset) this.#hasLoadedRows = false;
+    this.#hasLoadedRows ||= update.rows.length > 0;
     if (update.isComplete) this.#connect(stream);
     if (update.isComplete || update.reset) this.#notify();
   }

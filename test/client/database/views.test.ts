@@ -114,6 +114,35 @@ test("a view loads although a row takes 20 seconds on a slow link", async () => 
   expect(idsIn(await run(opening))).toEqual(["a"]);
 });
 
+test.each([
+  { interruptions: 5, afterRows: true, outcome: { tables: expect.anything() }, loads: 6 },
+  { interruptions: 6, afterRows: true, outcome: { code: "noLeader" }, loads: 6 },
+  { interruptions: 1, afterRows: false, outcome: { code: "noLeader" }, loads: 1 },
+])(
+  "a load gets a new deadline up to five times if it has made progress ($interruptions interruptions, rows: $afterRows)",
+  async ({ interruptions, afterRows, outcome, loads }) => {
+    const { connect, write, run } = await simulatedNodes();
+    let begun = 0;
+    const interrupting: Interceptor = (next) => async (request) => {
+      const response = await next(request);
+      if (!response.stream || ++begun > interruptions) return response;
+      const message = (async function* () {
+        for await (const each of response.message) {
+          yield Object.assign(each, { isComplete: false }, afterRows ? {} : { rowsText: "[]" });
+          if (afterRows && Object(each).rowsText.length < 1_000) continue;
+          await delay(systemClock, 6_000, request.signal);
+          throw new ConnectError("the connection was lost", Code.Unavailable);
+        }
+      })();
+      return { ...response, message };
+    };
+    await write(["a", { ...MINE, data: "x".repeat(1_000) }]);
+    const opening = connect({ interceptors: [interrupting] }).views.ofWorker(7, { deadlineMs: 5_000 });
+    expect(await run(opening.catch((error: unknown) => error))).toMatchObject(outcome);
+    expect(begun).toBe(loads);
+  },
+);
+
 describe("sync", () => {
   const passing: Interceptor = (next) => (request) => next(request);
 
