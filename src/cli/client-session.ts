@@ -1,7 +1,6 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
 import { remedyForEndpoints } from "../admin/diagnosis/endpoint-remedy.js";
-import { SLOW_LINK_MS } from "../client/client-dialer.js";
 import { clusterTransport } from "../client/cluster/node.js";
 import { DatabaseCalls } from "../client/database/database-calls.js";
 import { PlacementConfigInvalid } from "../client/endpoints.js";
@@ -81,7 +80,6 @@ export async function withDialer<Result>(
 ): Promise<Result> {
   const tls = readClientTls(options);
   const dialer = new ConnectDialer({
-    slowLinkMs: SLOW_LINK_MS,
     tls: tls && (() => tls),
     authorization: authorizationHeader(readToken(options)),
   });

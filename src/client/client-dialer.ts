@@ -7,8 +7,6 @@ import type { PlacementClientOptions } from "./options.js";
 
 /** The stream that a client's calls share makes its connection look busy to a server, so the client closes idle ones itself. */
 const IDLE_MS = 300_000;
-/** TCP, TLS and HTTP/2 need three round trips, and a client may be far from the nodes. */
-export const SLOW_LINK_MS = 5_000;
 
 export function clientDialer(
   { tls, token }: Pick<PlacementClientOptions, "tls" | "token">,
@@ -17,7 +15,6 @@ export function clientDialer(
   return new ConnectDialer({
     ...more,
     idleMs: IDLE_MS,
-    slowLinkMs: SLOW_LINK_MS,
     tls: tlsForConnections(tls),
     authorization: authorizationHeader(token),
   });

@@ -6,6 +6,7 @@ import { type LeaderResponse, RaftMetricsService } from "../gen/service_pb.js";
 import { errorDetail } from "../protocol/connect-errors.js";
 import type { GroupId } from "../raft/core/types.js";
 import { GROUP_HEADER } from "../raft/transport/headers.js";
+import type { CandidateConnection } from "../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../rpc/dialing/unary.js";
 import { EXPECTED_CLUSTER_HEADER } from "../rpc/wire/headers.js";
 import type { AttemptFailure } from "./error.js";
@@ -128,11 +129,12 @@ export class KnownNodes {
   }
 
   get canReconnect(): boolean {
-    return this.#options.dialer.reconnect !== undefined;
+    return this.#options.dialer.dialCandidate !== undefined;
   }
 
-  reconnect(endpoint: string): void {
-    this.#options.dialer.reconnect?.(endpoint);
+  /** Returns undefined unless `canReconnect`. */
+  dialCandidate(endpoint: string): CandidateConnection | undefined {
+    return this.#options.dialer.dialCandidate?.(endpoint);
   }
 
   pick(candidates: readonly string[]): string {
@@ -142,20 +144,20 @@ export class KnownNodes {
   /** Whether a call that failed with this error certainly never reached its node. */
   readonly neverSent = (error: unknown): boolean => this.#options.dialer.neverSent(error);
 
-  async askForLeader(endpoint: string, timeoutMs: number, signal?: AbortSignal): Promise<LeaderResponse> {
-    return await this.#query(endpoint, RaftMetricsService.method.leader, timeoutMs, this.#headers, signal);
+  askForLeader(transport: Transport, timeoutMs: number, signal?: AbortSignal): Promise<LeaderResponse> {
+    return this.#query(transport, RaftMetricsService.method.leader, timeoutMs, this.#headers, signal);
   }
 
   /** Sends one of the client's own queries. */
   #query<I extends DescMessage, O extends DescMessage>(
-    endpoint: string,
+    transport: Transport,
     method: DescMethodUnary<I, O>,
     timeoutMs: number,
     own: RequestHeaders,
     signal?: AbortSignal,
   ): Promise<MessageShape<O>> {
     const headers = { ...this.credentials, ...own };
-    return callUnary(this.dial(endpoint), method, create(method.input), { timeoutMs, headers, signal }).catch(
+    return callUnary(transport, method, create(method.input), { timeoutMs, headers, signal }).catch(
       (error: unknown) => {
         this.noteFailure(errorDetail(error)?.reason);
         throw error;
@@ -228,7 +230,7 @@ export class KnownNodes {
 
   async #ask(endpoint: string, headers: RequestHeaders): Promise<KnownCluster> {
     return knownCluster(
-      await this.#query(endpoint, RaftMetricsService.method.members, REFRESH_DEADLINE_MS, headers),
+      await this.#query(this.dial(endpoint), RaftMetricsService.method.members, REFRESH_DEADLINE_MS, headers),
     );
   }
 

@@ -1,13 +1,13 @@
 // Options of PlacementClient, and what it returns about leases and members.
 
 import type { GroupId, NodeId } from "../raft/core/types.js";
-import type { PeerDialer } from "../rpc/dialing/peer-dialer.js";
+import type { CandidateConnection, PeerDialer } from "../rpc/dialing/peer-dialer.js";
 import type { ClientTls } from "../rpc/dialing/tls.js";
 
 /** A dialer for a `PlacementClient`. Closing the client also closes the dialer. */
 export interface ClientDialer extends PeerDialer {
-  /** @internal Makes later calls to this address use new connections. Those in flight finish on the old ones. */
-  reconnect?(address: string): void;
+  /** @internal Opens another connection to this address, which carries no calls unless it is adopted. */
+  dialCandidate?(address: string): CandidateConnection;
   close(): Promise<void>;
 }
 

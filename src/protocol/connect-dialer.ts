@@ -4,7 +4,7 @@ import type { SecureClientSessionOptions } from "node:http2";
 import type { Transport } from "@connectrpc/connect";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "../raft/transport/limits.js";
 import { type DialledRpcView, Http2Dialer } from "../rpc/dialing/http2-dialer.js";
-import type { PeerDialer } from "../rpc/dialing/peer-dialer.js";
+import type { CandidateConnection, PeerDialer } from "../rpc/dialing/peer-dialer.js";
 import {
   classifyFailure,
   describeError,
@@ -33,8 +33,6 @@ export interface ConnectDialerOptions {
   readonly unref?: boolean | undefined;
   /** @internal Closes the sessions of an address that has not been used for one or two of these periods. Default: never. */
   readonly idleMs?: number | undefined;
-  /** @internal See `ConnectTimerOptions`. Default: `limits.connectTimeoutMs` covers all handshakes together. */
-  readonly slowLinkMs?: number | undefined;
 }
 
 /** A `PeerDialer` that reaches other nodes with Connect over reused HTTP/2 sessions. */
@@ -42,7 +40,7 @@ export class ConnectDialer implements PeerDialer {
   readonly #dialer: Http2Dialer;
 
   constructor(options: ConnectDialerOptions = {}) {
-    const { clock, random, tls, maxSessions, unref, idleMs, slowLinkMs } = options;
+    const { clock, random, tls, maxSessions, unref, idleMs } = options;
     const limits = transportLimits(options.limits);
     this.#dialer = new Http2Dialer({
       clock,
@@ -51,7 +49,6 @@ export class ConnectDialer implements PeerDialer {
       maxSessions,
       unref,
       idleMs,
-      slowLinkMs,
       limits,
       maxMessageBytes: maxRequestBytes(limits),
       defaultHeaders: () => defaultHeaders(options),
@@ -70,8 +67,8 @@ export class ConnectDialer implements PeerDialer {
   }
 
   /** @internal */
-  reconnect(address: string): void {
-    this.#dialer.reconnect(address);
+  dialCandidate(address: string): CandidateConnection {
+    return this.#dialer.dialCandidate(address);
   }
 
   /** Returns call metrics by address and RPC, for the addresses with open sessions. */

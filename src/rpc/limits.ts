@@ -5,8 +5,8 @@ import { memoryShare } from "../util/memory-limit.js";
 /** Limits of connections and calls. Sizes are in bytes and times in milliseconds. All other limits are counts. */
 export interface RpcLimits {
   /**
-   * The deadline for the TCP, TLS and HTTP/2 handshakes together. A frozen process accepts TCP but sends no settings. Default
-   * 1,000.
+   * The deadline for each of the TCP, TLS and HTTP/2 handshakes, after which calls fail. A frozen process accepts TCP but sends no
+   * settings. An accepted connection still has five seconds in all to become ready for later calls. Default 1,000.
    */
   readonly connectTimeoutMs: number;
   /** A session that has received nothing for this long sends a PING. Default 1,000. */

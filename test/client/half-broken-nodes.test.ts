@@ -14,6 +14,7 @@ import type { ClientDialer } from "../../src/client/options.js";
 import { PlacementClient } from "../../src/client/store/client.js";
 import { DatabaseService, KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { encodeValue } from "../../src/protocol/values/plain-data.js";
+import type { CandidateConnection } from "../../src/rpc/dialing/peer-dialer.js";
 import { delay } from "../../src/util/delay.js";
 import { MAX_DELAY_MS, systemClock } from "../../src/util/system-clock.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
@@ -49,14 +50,24 @@ type Route = "directly" | "through a balancer";
 /** Three nodes, of which clients first use node 0. A balancer sends each new connection to the next one, and hides the members. */
 function fakeCluster(route: Route) {
   const faults: Fault[] = [];
-  /** The node of each write and of each stream, and the number of replaced connections. */
-  const seen = { writes: [] as number[], streams: [] as number[], reconnects: 0 };
-  const balancer = { pick: (): number => seen.reconnects % MEMBERS.length };
+  /** The node of each write and of each stream, the times of new connections, and how many of those are open and in use. */
+  const seen = {
+    writes: [] as number[],
+    streams: [] as number[],
+    candidates: [] as number[],
+    openCandidates: 0,
+    moves: 0,
+  };
+  let current = 0;
+  const balancer = {
+    pick: (): number => current,
+    connect: (): Transport => nodes[seen.candidates.length % MEMBERS.length] ?? expect.fail(),
+  };
   const wait = async (ms: number | undefined, { signal }: HandlerContext): Promise<void> => {
     if (ms !== undefined) await delay(systemClock, ms, signal);
     signal.throwIfAborted();
   };
-  const nodes = MEMBERS.map((_, id) => {
+  const nodes: Transport[] = MEMBERS.map((_, id) => {
     async function write(_request: unknown, context: HandlerContext) {
       seen.writes.push(id);
       await wait(faults[id]?.callMs, context);
@@ -90,10 +101,21 @@ function fakeCluster(route: Route) {
     return nodes[endpoint === BALANCER ? balancer.pick() : MEMBERS.indexOf(endpoint)] ?? expect.fail();
   };
   const pageDialer: ClientDialer = { dial, neverSent: (error) => error === REFUSED, close: async () => {} };
-  const reconnect = (): void => {
-    seen.reconnects += 1;
+  const dialCandidate = (): CandidateConnection => {
+    seen.candidates.push(performance.now());
+    seen.openCandidates += 1;
+    const transport = balancer.connect();
+    const close = (): void => {
+      seen.openCandidates -= 1;
+    };
+    const adopt = (): void => {
+      close();
+      seen.moves += 1;
+      current = nodes.indexOf(transport);
+    };
+    return { transport, adopt, close };
   };
-  const dialer = { ...pageDialer, reconnect };
+  const dialer = { ...pageDialer, dialCandidate };
   const options = { endpoints: route === "directly" ? MEMBERS : [BALANCER], deadlineMs: 30_000 };
   const connect = (isBrowser: boolean) =>
     remoteDatabase<typeof machine>(
@@ -139,7 +161,7 @@ describe.each([
     const { faults, seen, write } = await connected();
     faults.push(...MEMBERS.map(() => ({ probeMs, callMs: 12_000 })));
     await durationOf(write());
-    expect(seen).toMatchObject({ writes: [0], reconnects: 0 });
+    expect(seen).toMatchObject({ writes: [0], candidates: [] });
   });
 
   test("stays on its node during an election", async () => {
@@ -147,7 +169,7 @@ describe.each([
     faults.push(...MEMBERS.map(() => ({ leaderId: 0n, callMs: 6_000 })));
     setTimeout(() => faults.splice(0), 2_500);
     await durationOf(write());
-    expect(seen).toMatchObject({ writes: [0], reconnects: 0 });
+    expect(seen).toMatchObject({ writes: [0], candidates: [] });
   });
 
   test.each([
@@ -168,12 +190,13 @@ describe.each([
     expect(seen.writes).toEqual([0, 1]);
   });
 
-  test("repeats no call while every node is stuck, and reconnects only to a balancer, about once a second", async () => {
+  test("repeats no call while every node is stuck, and tries new connections only to a balancer, about once a second", async () => {
     const { faults, seen, write } = await connected();
     faults.push(...MEMBERS.map(() => ({ stuck: true, callMs: 10_000 })));
     await durationOf(write());
     expect(seen.writes).toEqual([0]);
-    expect(seen.reconnects).toBeOneOf(route === "directly" ? [0] : [7, 8, 9, 10]);
+    expect(seen.candidates.length).toBeOneOf(route === "directly" ? [0] : [7, 8, 9, 10]);
+    expect(seen).toMatchObject({ moves: 0, openCandidates: 0 });
   });
 });
 
@@ -203,10 +226,73 @@ test("a PlacementClient accepts the response of a node that it has left", async 
   expect(seen.writes).toEqual([0, 0, 1]);
 });
 
+describe("during an outage behind a balancer", () => {
+  const REFUSING: Transport = { unary: () => Promise.reject(REFUSED), stream: () => Promise.reject(REFUSED) };
+  const SILENT: Transport = {
+    unary: (_method, _signal, timeoutMs = 0) =>
+      delay(systemClock, timeoutMs).then(() => Promise.reject(REFUSED)),
+    stream: () => expect.fail("a candidate carries no calls"),
+  };
+
+  /** Every node has lost its leader, but serves calls, as it does serializable reads. `callFor` makes five a second. */
+  async function outage() {
+    const cluster = fakeCluster("through a balancer");
+    await durationOf(cluster.write.program());
+    const begin = () => cluster.faults.push(...MEMBERS.map(() => ({ leaderId: 0n })));
+    begin();
+    const durations: number[] = [];
+    const callFor = async (durationMs: number): Promise<void> => {
+      for (const endMs = performance.now() + durationMs; performance.now() < endMs; ) {
+        durations.push(await durationOf(cluster.write.program()));
+        await vi.advanceTimersByTimeAsync(200);
+      }
+    };
+    return { ...cluster, begin, callFor, durations };
+  }
+
+  const pausesOf = (times: number[]): number[] => times.slice(1).map((ms, at) => ms - (times[at] ?? 0));
+
+  test.each([
+    ["are refused", REFUSING],
+    ["hang", SILENT],
+  ])("calls stay on the client's connection while new ones %s", async (_, connection) => {
+    const { seen, balancer, callFor, durations } = await outage();
+    balancer.connect = () => connection;
+    await callFor(20_000);
+    expect(seen.candidates.length).toBeGreaterThan(3);
+    expect(seen.openCandidates).toBeLessThan(2);
+    expect([seen.moves, new Set(seen.writes)]).toEqual([0, new Set([0])]);
+    expect(Math.max(...durations)).toBeLessThan(1_500);
+  });
+
+  test.each([
+    ["has seen", 2_000],
+    ["has missed", 0],
+  ])(
+    "the pauses between candidates grow after ten seconds, also if the client %s the end of an earlier one",
+    async (_, callingMs) => {
+      const { faults, seen, begin, callFor } = await outage();
+      vi.mocked(Math.random).mockReturnValue(0.999);
+      await callFor(30_000);
+      faults.length = 0;
+      await callFor(callingMs);
+      await vi.advanceTimersByTimeAsync(callingMs === 0 ? 20_000 : 0);
+      seen.candidates.length = 0;
+      begin();
+      await callFor(50_000);
+      const pauses = pausesOf(seen.candidates);
+      expect(Math.max(...pauses.slice(0, 5))).toBeLessThan(2_500);
+      for (const pauseMs of pauses.slice(-3)) expect(pauseMs).toBeGreaterThan(4_900);
+      expect(Math.max(...pauses)).toBeLessThan(7_000);
+    },
+  );
+});
+
 test.each([
-  ["stays open if it cannot be resumed", false, 1],
-  ["moves if it can be resumed", true, 2],
-])("after an outage behind a balancer, a stream %s", async (_, resumes, attempts) => {
+  ["stays on its node if that has recovered", true, {}, [0]],
+  ["moves to a healthy node if it can be resumed", true, CUT_OFF, [0, expect.toBeOneOf([1, 2])]],
+  ["stays open if it cannot be resumed", false, CUT_OFF, [0]],
+])("after an outage behind a balancer, a stream %s", async (_, resumes, fault, streams) => {
   const { faults, seen, transport } = fakeCluster("through a balancer");
   const { changes } = createClient(DatabaseService, transport);
   const read = async (): Promise<void> => {
@@ -217,9 +303,9 @@ test.each([
   await vi.advanceTimersByTimeAsync(3_000);
   faults.push(...MEMBERS.map(() => CUT_OFF));
   await vi.advanceTimersByTimeAsync(6_000);
-  faults.length = 0;
+  faults.splice(0, faults.length, fault);
   await vi.advanceTimersByTimeAsync(5_000);
-  expect([errors, seen.streams.length]).toEqual([[], attempts]);
+  expect([errors, seen.streams]).toEqual([[], streams]);
 });
 
 test("a write that must not be repeated stays on a stuck node", async () => {

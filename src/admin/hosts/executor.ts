@@ -5,7 +5,6 @@ import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
-import { SLOW_LINK_MS } from "../../client/client-dialer.js";
 import { OperationRecordSchema, ProcessState } from "../../gen/service_pb.js";
 import { bearer } from "../../protocol/bearer.js";
 import { ConnectDialer } from "../../protocol/connect-dialer.js";
@@ -114,7 +113,6 @@ export async function runHostOperation(
     throw invalid("waitMs must be 0 or more, and deadlineMs greater than 0");
   const tls = options.tls && clientTls(options.tls);
   const dialer = new ConnectDialer({
-    slowLinkMs: SLOW_LINK_MS,
     tls: tls && (() => tls),
     authorization: () => (token === undefined ? undefined : bearer(token)),
     maxSessions: Number.POSITIVE_INFINITY,

@@ -24,7 +24,7 @@ import {
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { DatabaseService } from "../../gen/service_pb.js";
 import { hasSideEffects, isIdempotent } from "../../protocol/retry-safety.js";
-import { IS_RENEWAL, ON_SILENCE, REPORTS_PROGRESS } from "../../rpc/dialing/peer-dialer.js";
+import { IS_RENEWAL, ON_CONNECTION, ON_SILENCE, REPORTS_PROGRESS } from "../../rpc/dialing/peer-dialer.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import type { Cancel } from "../../util/clock.js";
@@ -141,6 +141,11 @@ export class CallSender {
         this.#monitor.attempts.watch(endpoint, hasOneRequest(method) ? abandon : undefined, stream);
       const stopWatching = this.#needsProbe(call) ? watch() : delayed(timeoutMs / 4, watch);
       onAbortOf(ending.signal, stopWatching);
+      const values = createContextValues().set(REPORTS_PROGRESS, call.affinity !== undefined);
+      if (origin?.isResumed === true && !origin.noticesSilence)
+        values.set(ON_CONNECTION, (connection) => {
+          stream.connection = connection;
+        });
       try {
         const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
         const response = await transport.stream(
@@ -149,7 +154,7 @@ export class CallSender {
           call.deadlineMs && timeoutMs,
           headers,
           input,
-          call.affinity && createContextValues().set(REPORTS_PROGRESS, true),
+          values,
         );
         const messages = response.message[Symbol.asyncIterator]();
         // A refusal arrives in place of the first message.

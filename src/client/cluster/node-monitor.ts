@@ -5,7 +5,7 @@ import { errorDetail } from "../../protocol/connect-errors.js";
 import { endsWithin } from "../../util/delay.js";
 import { systemClock } from "../../util/system-clock.js";
 import type { KnownNodes } from "../known-nodes.js";
-import { AddressProbe, isHealthy } from "./address-probe.js";
+import { AddressProbe, isHealthy, type OtherAddresses } from "./address-probe.js";
 import { isResponse, NotSent } from "./failures.js";
 import { type NodeTrouble, NodeWatch } from "./node-watch.js";
 
@@ -28,7 +28,10 @@ interface ProbeResult {
 }
 
 export class NodeMonitor {
-  readonly attempts: NodeWatch = new NodeWatch((endpoint) => this.#troubleOf(endpoint));
+  readonly attempts: NodeWatch = new NodeWatch({
+    troubleOf: (endpoint) => this.#troubleOf(endpoint),
+    isHealthy: (endpoint) => this.#rank(endpoint) >= Rank.follower,
+  });
   readonly #addresses = new Map<string, AddressProbe>();
   /** The addresses whose last probe has failed. Unlike a result, this does not expire. */
   readonly #failed = new Set<string>();
@@ -189,13 +192,14 @@ export class NodeMonitor {
   }
 
   #addressProbe(endpoint: string): AddressProbe {
-    const probe =
-      this.#addresses.get(endpoint) ??
-      new AddressProbe(endpoint, this.nodes, this.attempts, {
-        anyResponds: () => this.#othersThan(endpoint).some((other) => this.#rank(other) !== Rank.unreachable),
-        allHaveFailed: () => this.#haveOthersFailed(endpoint),
-        probe: () => this.#refresh(this.#othersThan(endpoint)),
-      });
+    const known = this.#addresses.get(endpoint);
+    if (known !== undefined) return known;
+    const others: OtherAddresses = {
+      anyResponds: () => this.#othersThan(endpoint).some((other) => this.#rank(other) !== Rank.unreachable),
+      allHaveFailed: () => this.#haveOthersFailed(endpoint),
+      probe: () => this.#refresh(this.#othersThan(endpoint)),
+    };
+    const probe = new AddressProbe(endpoint, this.nodes, this.attempts, others, () => this.#expire(endpoint));
     this.#addresses.set(endpoint, probe);
     return probe;
   }

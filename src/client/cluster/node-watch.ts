@@ -5,8 +5,14 @@ import type { Cancel } from "../../util/clock.js";
 import { Bag } from "../../util/ring-map.js";
 import { systemClock } from "../../util/system-clock.js";
 
-/** Why another node would serve a call better. */
-export type NodeTrouble = "silent" | "leaderless" | "stuck";
+/** Why another node, or a new connection, would serve a call better. */
+export type NodeTrouble = "silent" | "leaderless" | "stuck" | "draining";
+
+interface NodeProbes {
+  troubleOf(endpoint: string): Promise<NodeTrouble | undefined>;
+  /** Whether the last probe has found the node healthy. Probes use the connection that new calls get. */
+  isHealthy(endpoint: string): boolean;
+}
 
 const CHECK_INTERVAL_MS = 1_000;
 /** An attempt is told of its node's trouble after this many consecutive checks have found it. */
@@ -15,6 +21,8 @@ const MAX_FAILED_CHECKS = 2;
 export interface WatchedStream {
   /** Whether the stream would go on elsewhere if this attempt were cancelled now. */
   canResume: boolean;
+  /** It is set if the stream should leave a connection that is closed to new calls, because nothing would notice its silence. */
+  connection?: { readonly closed: boolean };
 }
 
 interface WatchedAttempt {
@@ -31,7 +39,7 @@ interface WatchedNode {
 export class NodeWatch {
   readonly #nodes = new Map<string, WatchedNode>();
 
-  constructor(private readonly troubleOf: (endpoint: string) => Promise<NodeTrouble | undefined>) {}
+  constructor(private readonly probes: NodeProbes) {}
 
   /** Watches a node until the returned function is called. `onTrouble` is called after each check while the trouble lasts. */
   watch(endpoint: string, onTrouble?: (trouble: NodeTrouble) => void, stream?: WatchedStream): Cancel {
@@ -59,10 +67,12 @@ export class NodeWatch {
 
   #start(endpoint: string): WatchedNode {
     const check = async (): Promise<void> => {
-      const trouble = await this.troubleOf(endpoint);
+      const nodeTrouble = await this.probes.troubleOf(endpoint);
       if (node.attempts.size === 0) return;
       node.cancelCheck = systemClock.after(CHECK_INTERVAL_MS, check);
       for (const attempt of node.attempts.values()) {
+        const isDraining = attempt.stream?.connection?.closed === true && this.probes.isHealthy(endpoint);
+        const trouble = isDraining ? "draining" : nodeTrouble;
         attempt.failedChecks = trouble === undefined ? 0 : attempt.failedChecks + 1;
         // A stuck node has waited before it says so. Only a stream loses something by moving at once.
         const neededChecks = trouble === "stuck" && attempt.stream === undefined ? 1 : MAX_FAILED_CHECKS;

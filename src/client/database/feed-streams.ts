@@ -63,7 +63,9 @@ export class FeedStreams {
     options: CallOptions,
   ): AsyncGenerator<DatabaseChangesResponse> {
     const ending = abortedWith(options.signal);
-    StreamOrigin.share(ending.signal, StreamOrigin.of(options.signal));
+    const origin = StreamOrigin.of(options.signal);
+    origin.noticesSilence = true;
+    StreamOrigin.share(ending.signal, origin);
     let isSilent = false;
     const abandon = (): void => {
       isSilent = true;

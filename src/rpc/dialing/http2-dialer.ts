@@ -7,46 +7,26 @@ import { ConnectError } from "@connectrpc/connect";
 import type { Cancel, Clock } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { backgroundClock, systemClock } from "../../util/system-clock.js";
-import { isBuiltIn } from "../calls/built-in.js";
-import { ExchangeBySize } from "../exchange/exchange-by-size.js";
-import { ExchangeClient } from "../exchange/exchange-client.js";
-import { MAX_SHARED_BYTES } from "../exchange/exchange-codec.js";
-import { callByExchange } from "../exchange/exchange-transport.js";
 import type { RpcLimits } from "../limits.js";
-import { callTransport } from "../sessions/call-transport.js";
-import { Http2Session } from "../sessions/http2-session.js";
-import { SessionPool } from "../sessions/session-pool.js";
-import type { StreamSource } from "../sessions/stream-source.js";
 import {
   classifyFailure,
   DeadlineBeforeSending,
-  describeError,
   type FailureClass,
   TransportError,
 } from "../transport-errors.js";
-import { encodeInput } from "../wire/encode-input.js";
-import {
-  IS_RENEWAL,
-  NEEDS_RESPONSE_HEADERS,
-  ON_SILENCE,
-  type PeerDialer,
-  REPORTS_PROGRESS,
-} from "./peer-dialer.js";
+import { AddressConnections, type AddressConnectionsOptions } from "./address-connections.js";
+import { type CandidateConnection, IS_RENEWAL, type PeerDialer, REPORTS_PROGRESS } from "./peer-dialer.js";
 import { RpcMetrics, type RpcMetricsView } from "./rpc-metrics.js";
 
-export interface Http2DialerOptions {
+export interface Http2DialerOptions
+  extends Pick<AddressConnectionsOptions, "maxMessageBytes" | "defaultHeaders"> {
   readonly clock: Clock | undefined;
   readonly random: (() => number) | undefined;
   readonly tls: (() => SecureClientSessionOptions) | undefined;
   readonly maxSessions: number | undefined;
   readonly unref: boolean | undefined;
   readonly idleMs: number | undefined;
-  readonly slowLinkMs: number | undefined;
   readonly limits: RpcLimits;
-  /** The size limit of a request or a response. */
-  readonly maxMessageBytes: number;
-  /** Returns a new object, to which a call adds its own headers. @throws TransportError before anything is sent */
-  readonly defaultHeaders: () => Record<string, string>;
   /** Classifies a failure for the metrics. */
   readonly classify: (error: unknown) => FailureClass;
   /** Whether the error shows that the connection leads to another server than intended, and must be dropped. */
@@ -59,24 +39,27 @@ export interface DialledRpcView extends Pick<RpcMetricsView, "calls" | "failures
   readonly rpc: string;
 }
 
-interface Dialled {
-  /** The session for small calls. */
-  readonly session: Http2Session;
-  readonly streams: SessionPool;
-  readonly exchange: ExchangeBySize;
-  readonly uploads: Http2Session;
-  readonly transport: Transport;
-  readonly rpcs: ReadonlyMap<string, RpcMetrics>;
+/** The calls to one address. */
+interface Calls {
+  readonly rpcs: Map<string, RpcMetrics>;
   /** Whether the address was dialled since the last idle check, how many streams are open, and how many of those report progress. */
   readonly usage: { isRecent: boolean; streams: number; reporting: number };
 }
 
+interface Dialled extends Calls {
+  connections: AddressConnections;
+  readonly transport: Transport;
+}
+
 export class Http2Dialer implements PeerDialer {
   readonly #options: Http2DialerOptions;
+  readonly #clock: Clock;
   /** Least recently used first. */
   readonly #dialled = new Map<string, Dialled>();
   /** The most recently used address, which is already last in the map. */
   #newest: string | undefined;
+  /** Candidates, and the connections that they have replaced, until those have drained. */
+  readonly #others = new Set<AddressConnections>();
   readonly #closing = new Set<Promise<void>>();
   #closed = false;
   #hasRenewed = false;
@@ -84,35 +67,39 @@ export class Http2Dialer implements PeerDialer {
 
   constructor(options: Http2DialerOptions) {
     this.#options = options;
+    this.#clock = options.clock ?? (options.unref === true ? backgroundClock : systemClock);
   }
 
   /** @throws TransportError after `close` */
   dial(address: string): Transport {
-    if (this.#closed) throw new TransportError("refused", "the connections to other nodes were closed");
-    const known = this.#dialled.get(address);
-    if (known !== undefined) known.usage.isRecent = true;
-    if (known !== undefined && address === this.#newest) return known.transport;
-    this.#dialled.delete(address);
-    const dialled = known ?? this.#open(address);
-    this.#dialled.set(address, dialled);
-    this.#newest = address;
-    this.#evict();
-    this.#cancelIdleCheck ??= this.#scheduleIdleCheck();
-    return dialled.transport;
+    return this.#use(address).transport;
   }
 
   dialAnew(address: string): Transport {
-    const transport = this.dial(address);
-    this.#dialled.get(address)?.session.endBackoff();
+    const { connections, transport } = this.#use(address);
+    connections.session.endBackoff();
     return transport;
   }
 
-  /** Makes later calls to this address use new connections. Those in flight finish on the old ones. */
-  reconnect(address: string): void {
-    const dialled = this.#dialled.get(address);
-    dialled?.streams.drain();
-    dialled?.uploads.drain();
-    dialled?.exchange.close();
+  /** @throws TransportError after `close` */
+  dialCandidate(address: string): CandidateConnection {
+    const dialled = this.#use(address);
+    const isCandidate = (): boolean => dialled.connections !== candidate;
+    // No other node could serve a candidate's probe, so a slow handshake need not fail it.
+    const candidate: AddressConnections = this.#connect(address, dialled, isCandidate);
+    this.#others.add(candidate);
+    return {
+      transport: this.#transport(dialled, () => candidate),
+      adopt: () => {
+        if (this.#dialled.get(address) !== dialled) return this.#close(candidate);
+        const former = dialled.connections;
+        dialled.connections = candidate;
+        this.#others.delete(candidate);
+        this.#others.add(former);
+        void former.drain().then(() => this.#others.delete(former));
+      },
+      close: () => this.#close(candidate),
+    };
   }
 
   /** Returns call metrics by address and RPC. They are dropped with their sessions, so their number is bounded. */
@@ -138,77 +125,72 @@ export class Http2Dialer implements PeerDialer {
   async close(): Promise<void> {
     this.#closed = true;
     this.#cancelIdleCheck?.();
-    for (const dialled of this.#dialled.values()) this.#close(dialled);
+    for (const dialled of this.#dialled.values()) this.#close(dialled.connections);
+    for (const connections of this.#others) this.#close(connections);
     this.#dialled.clear();
     await Promise.all(this.#closing);
   }
 
+  #use(address: string): Dialled {
+    if (this.#closed) throw new TransportError("refused", "the connections to other nodes were closed");
+    const known = this.#dialled.get(address);
+    if (known !== undefined) known.usage.isRecent = true;
+    if (known !== undefined && address === this.#newest) return known;
+    this.#dialled.delete(address);
+    const dialled = known ?? this.#open(address);
+    this.#dialled.set(address, dialled);
+    this.#newest = address;
+    this.#evict();
+    this.#cancelIdleCheck ??= this.#scheduleIdleCheck();
+    return dialled;
+  }
+
   #open(address: string): Dialled {
-    const { tls, unref, clock = unref === true ? backgroundClock : systemClock } = this.#options;
-    const baseUrl = `${tls === undefined ? "http" : "https"}://${address}`;
-    const createSession = (carriesUploads = false) =>
-      new Http2Session({
-        authority: baseUrl,
-        clock,
-        random: this.#options.random ?? Math.random,
-        limits: this.#options.limits,
-        slowLinkMs: this.#options.slowLinkMs,
-        tls,
-        carriesUploads,
-        isAtRest: () => this.#isAtRest({ usage, rpcs }),
-        unref,
-      });
-    const session = createSession();
-    const streams = new SessionPool(session, createSession);
-    const maxBytes = this.#options.maxMessageBytes;
-    const rpcs = new Map<string, RpcMetrics>();
     const usage = { isRecent: true, streams: 0, reporting: 0 };
-    const uploads = createSession(true);
-    const exchangeOn = (shared: Http2Session) =>
-      new ExchangeClient({ source: sourceOf(shared), clock, maxResponseBytes: maxBytes });
-    const exchange = new ExchangeBySize(exchangeOn(session), exchangeOn(uploads));
-    const plain = this.#plainTransport(baseUrl, streams);
-    const plainUploads = this.#plainTransport(baseUrl, uploads);
-    const onError = (error: unknown): void => {
-      // The connection may lead to a former owner of the name's address.
-      session.recheckName();
-      if (!this.#options.isWrongServer(error)) return;
-      for (const each of [session, uploads]) each.reject(new TransportError("refused", describeError(error)));
-      exchange.close();
+    const calls: Calls = { rpcs: new Map(), usage };
+    const dialled: Dialled = {
+      ...calls,
+      connections: this.#connect(address, calls),
+      transport: this.#transport(calls, () => dialled.connections),
     };
-    const measure = <T>(method: string, call: () => Promise<T>): Promise<T> => {
-      const counts = rpcs.get(method) ?? new RpcMetrics(clock, this.#options.classify);
+    return dialled;
+  }
+
+  #connect(address: string, calls: Calls, awaitsSlowHandshake?: () => boolean): AddressConnections {
+    const { random = Math.random } = this.#options;
+    const isAtRest = (): boolean => this.#isAtRest(calls);
+    const own = { clock: this.#clock, random, isAtRest, awaitsSlowHandshake };
+    return new AddressConnections(address, { ...this.#options, ...own });
+  }
+
+  /** @param current is asked for each call, because callers may keep the transport while its connections are replaced */
+  #transport({ rpcs, usage }: Calls, current: () => AddressConnections): Transport {
+    const measure = <T>(
+      method: string,
+      call: (connections: AddressConnections) => Promise<T>,
+    ): Promise<T> => {
+      const connections = current();
+      const counts = rpcs.get(method) ?? new RpcMetrics(this.#clock, this.#options.classify);
       rpcs.set(method, counts);
-      return counts.measure(call, onError);
+      const onError = (error: unknown): void => {
+        // The connection may lead to a former owner of the name's address.
+        connections.session.recheckName();
+        if (this.#options.isWrongServer(error)) connections.reject(error);
+      };
+      return counts.measure(() => call(connections), onError);
     };
-    const transport: Transport = {
+    return {
       unary: (method, signal, timeoutMs, headers, input, values) =>
-        measure(method.name, () => {
-          const onSilence = values?.get(ON_SILENCE);
-          const kept = <T>(call: Promise<T>, bytes: number): Promise<T> =>
-            onSilence === undefined
-              ? call
-              : (bytes > MAX_SHARED_BYTES ? uploads : session).keepOpenFor(call, onSilence);
+        measure(method.name, (connections) => {
           const isRenewal = values?.get(IS_RENEWAL) === true;
           this.#hasRenewed ||= isRenewal;
           // A node reads the shared stream in order, and pauses it under overload.
           const mustOvertake = isRenewal && hasCalls(rpcs, method.name);
-          if (mustOvertake || values?.get(NEEDS_RESPONSE_HEADERS) === true || !isBuiltIn(method)) {
-            // Large requests have their own session, for the reason given in ExchangeBySize.
-            const bytes = encodeInput(method.input, input).length;
-            const separate = bytes > MAX_SHARED_BYTES ? plainUploads : plain;
-            return kept(separate.unary(method, signal, timeoutMs, headers, input), bytes);
-          }
-          const own = addHeaders(this.#options.defaultHeaders(), headers);
-          const shared: Pick<ExchangeClient, "call"> =
-            onSilence === undefined
-              ? exchange
-              : { call: (call) => kept(exchange.call(call), call.body.length) };
-          return callByExchange(shared, method, { signal, timeoutMs, headers: own, input });
+          return connections.unary(method, { signal, timeoutMs, headers, input, values }, mustOvertake);
         }),
       stream: (method, signal, timeoutMs, headers, input, values) => {
         // Its errors do not pass here, so a stream that is opened again must lead to a new lookup.
-        session.recheckName();
+        current().session.recheckName();
         // Every stream of a client has a signal, which aborts however the stream ends.
         if (signal?.aborted === false && this.#options.idleMs !== undefined) {
           const reporting = Number(values?.get(REPORTS_PROGRESS) === true);
@@ -219,26 +201,15 @@ export class Http2Dialer implements PeerDialer {
             usage.reporting -= reporting;
           });
         }
-        return measure(method.name, () => plain.stream(method, signal, timeoutMs, headers, input, values));
+        return measure(method.name, ({ stream }) =>
+          stream(method, signal, timeoutMs, headers, input, values),
+        );
       },
     };
-    return { session, streams, exchange, uploads, transport, rpcs, usage };
-  }
-
-  #plainTransport(baseUrl: string, sessions: SessionPool | Http2Session): Transport {
-    const maxBytes = this.#options.maxMessageBytes;
-    return callTransport("connect", {
-      baseUrl,
-      request: (method, path, headers) =>
-        sessions.request(method, path, { ...this.#options.defaultHeaders(), ...headers }).catch(refused),
-      notifyResponseByteRead: (stream) => sessions.notifyResponseByteRead(stream),
-      readMaxBytes: maxBytes,
-      writeMaxBytes: maxBytes,
-    });
   }
 
   /** Whether the client follows a view on some node or renews leases, and waits for nothing else at this address. */
-  #isAtRest({ usage, rpcs }: Pick<Dialled, "usage" | "rpcs">): boolean {
+  #isAtRest({ usage, rpcs }: Calls): boolean {
     if (usage.streams > usage.reporting || hasCalls(rpcs)) return false;
     return this.#hasRenewed || [...this.#dialled.values()].some((any) => any.usage.reporting > 0);
   }
@@ -252,7 +223,7 @@ export class Http2Dialer implements PeerDialer {
         const isBusy = usage.streams > 0 || hasCalls(rpcs);
         if (!usage.isRecent && !isBusy) {
           this.#dialled.delete(address);
-          this.#close(dialled);
+          this.#close(dialled.connections);
         }
         usage.isRecent = false;
       }
@@ -264,42 +235,18 @@ export class Http2Dialer implements PeerDialer {
     if (this.#dialled.size <= (this.#options.maxSessions ?? 64)) return;
     for (const [address, dialled] of this.#dialled) {
       this.#dialled.delete(address);
-      this.#close(dialled);
+      this.#close(dialled.connections);
       return;
     }
   }
 
-  #close({ streams, exchange, uploads }: Dialled): void {
-    exchange.close();
-    const closed = Promise.all([streams.close(), uploads.close()]).then(() => undefined);
-    const closing = closed.finally(() => this.#closing.delete(closing));
+  #close(connections: AddressConnections): void {
+    this.#others.delete(connections);
+    const closing = connections.close().finally(() => this.#closing.delete(closing));
     this.#closing.add(closing);
   }
 }
 
-function hasCalls(rpcs: Dialled["rpcs"], exceptMethod?: string): boolean {
+function hasCalls(rpcs: Calls["rpcs"], exceptMethod?: string): boolean {
   return [...rpcs].some(([method, { inFlight }]) => inFlight > 0 && method !== exceptMethod);
-}
-
-function sourceOf(session: Http2Session): StreamSource {
-  return {
-    request: (...request) => session.request(...request).catch(refused),
-    notifyResponseByteRead: (stream) => session.notifyResponseByteRead(stream),
-    isCurrent: (stream) => session.isCurrent(stream),
-    get connection() {
-      return session.connection;
-    },
-  };
-}
-
-/** Marks a session error as `refused`. Whatever its cause, this call never got a stream. */
-function refused(error: unknown): never {
-  throw new TransportError("refused", describeError(error), error);
-}
-
-/** Avoids the `Headers` class for plain objects, because it costs more than the rest of a call. */
-function addHeaders(target: Record<string, string>, headers: HeadersInit = {}): Record<string, string> {
-  const fields = Symbol.iterator in headers ? new Headers(headers) : Object.entries(headers);
-  for (const [name, value] of fields) target[name.toLowerCase()] = String(value);
-  return target;
 }

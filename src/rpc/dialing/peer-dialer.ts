@@ -13,6 +13,22 @@ export interface PeerDialer {
   neverSent(error: unknown): boolean;
 }
 
+/** @internal A second connection to an address, which may lead to another node. It needs either `adopt` or `close`. */
+export interface CandidateConnection {
+  readonly transport: Transport;
+  /** Makes later calls to the address use this connection. Those in flight finish on the old ones. */
+  adopt(): void;
+  close(): void;
+}
+
+/** @internal A connection is `closed` once it takes no new calls, as after GOAWAY. It then sends no PINGs either. */
+export type ConnectionListener = (connection: { readonly closed: boolean }) => void;
+
+/** @internal Set on a stream whose caller needs to know its connection. */
+export const ON_CONNECTION = createContextKey<ConnectionListener | undefined>(undefined, {
+  description: "on connection",
+});
+
 /** Set on a unary call whose response headers are needed. Calls that share a stream have none. */
 export const NEEDS_RESPONSE_HEADERS = createContextKey(false, { description: "needs response headers" });
 

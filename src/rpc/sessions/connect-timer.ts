@@ -1,5 +1,8 @@
 // Limits the time in which a connection is established. It counts ticks, because a busy process reads no socket, so that a stall of
 // any length must count as only one.
+//
+// `connectTimeoutMs` applies to each of the TCP, TLS and HTTP/2 handshakes. If a later one than TCP's is overdue, calls fail, so that
+// they can use another node. But the link may only be slow, so the connection has more time to become ready for a retry.
 
 import type { Cancel, Clock } from "../../util/clock.js";
 import type { RpcLimits } from "../limits.js";
@@ -7,14 +10,11 @@ import type { RpcLimits } from "../limits.js";
 export interface ConnectTimerOptions {
   readonly clock: Clock;
   readonly limits: Pick<RpcLimits, "connectTimeoutMs">;
-  /**
-   * Allows for a slow link. `connectTimeoutMs` then applies to each of the TCP, TLS and HTTP/2 handshakes. If a later one than TCP's
-   * is overdue, calls fail, so that they can use another node, but the connection has this long in total to become ready for a retry.
-   */
-  readonly slowLinkMs?: number | undefined;
 }
 
 const TICKS_PER_TIMEOUT = 10;
+/** How long all handshakes together may take, even if one of them is overdue. */
+const SLOW_LINK_MS = 5_000;
 
 export class ConnectTimer {
   readonly cancel: Cancel;
@@ -41,10 +41,8 @@ export class ConnectTimer {
 
   /** Records that the TCP or the TLS handshake is complete. */
   progressed(): void {
-    const { slowLinkMs } = this.options;
-    if (slowLinkMs === undefined) return;
     this.#overdueAtTick = this.#ticks + TICKS_PER_TIMEOUT;
-    this.#lastTick = Math.max(this.#overdueAtTick, slowLinkMs / this.#tickMs);
+    this.#lastTick = Math.max(this.#overdueAtTick, SLOW_LINK_MS / this.#tickMs);
   }
 
   get #tickMs(): number {

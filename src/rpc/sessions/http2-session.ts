@@ -5,9 +5,9 @@
 // | --- | --- | --- | --- |
 // | `idle` | no session | dials, then waits | connecting |
 // | `connecting` | the name is looked up, then the TCP, TLS and HTTP/2 handshakes run, each part with a deadline | waits for the outcome | ready, backingOff, idle (reset) |
-// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset, drained, moved, calls keep failing), backingOff |
+// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset, moved, calls keep failing), backingOff |
 // | `backingOff` | the last session failed; the wait doubles each time, with jitter | fails at once with that failure; dials when the wait is over | connecting, ready (an overdue handshake completes), idle (reset) |
-// | `closed` | `close` was called | fails | – |
+// | `closed` | `close` or `drain` was called | fails | – |
 //
 // A session that received GOAWAY is no longer the current one but finishes its streams. So does a silent one that has patient
 // calls. Every session keeps its `error` listener for life: Node emits errors long after the last call has ended.
@@ -22,6 +22,7 @@ import {
 import type { LookupFunction } from "node:net";
 import { backoffMs } from "../../util/backoff.js";
 import type { Cancel } from "../../util/clock.js";
+import { endsWithin } from "../../util/delay.js";
 import type { RpcLimits } from "../limits.js";
 import {
   classifyFailure,
@@ -61,6 +62,8 @@ export interface Http2SessionOptions extends KeepAliveOptions, ConnectTimerOptio
   readonly onDisconnect?: (() => void) | undefined;
   /** The connection does not keep the process alive. Default false. */
   readonly unref?: boolean | undefined;
+  /** While it returns true, calls wait for an overdue handshake until the connection is given up. */
+  readonly awaitsSlowHandshake?: (() => boolean) | undefined;
 }
 
 export type Http2SessionState = State["kind"];
@@ -262,46 +265,45 @@ export class Http2Session {
     if (state.kind === "connecting" || state.kind === "ready") destroySoon(state.session, reason);
   }
 
-  /** Makes the next call connect again, and closes the current session once its streams have ended. */
-  drain(): void {
-    const state = this.#state;
-    if (state.kind !== "ready") return;
-    this.#enter(IDLE);
-    this.#draining.add(state.session, this.#patientCalls);
-    this.#patientCalls = new PatientCalls();
-  }
-
   /** Lets the next call connect, even if an attempt has just failed. */
   endBackoff(): void {
     if (this.#state.kind === "backingOff") this.#enter(IDLE);
   }
 
+  /** Refuses new calls, and resolves when the open ones have ended, however long they take. */
+  async drain(): Promise<void> {
+    const state = this.#state;
+    this.#refuseCalls();
+    if (state.kind === "ready") this.#draining.add(state.session, this.#patientCalls);
+    await this.#allClosed();
+  }
+
   /** Refuses new calls, lets open ones finish for `closeGraceMs`, then destroys what is left. */
   async close(): Promise<void> {
+    const { clock, limits } = this.#options;
+    this.#refuseCalls();
+    if (this.#openSessions.size === 0) return;
+    const closed = this.#allClosed();
+    for (const session of this.#openSessions) session.close();
+    if (await endsWithin(clock, limits.closeGraceMs, closed)) return;
+    for (const session of this.#openSessions) session.destroy(this.#closedError());
+  }
+
+  #refuseCalls(): void {
     const state = this.#state;
     this.#endRace();
     this.#enter(CLOSED);
-    const stopped = this.#closedError();
     if (state.kind === "connecting") {
-      state.settle(stopped);
-      state.session.destroy(stopped);
+      state.settle(this.#closedError());
+      state.session.destroy(this.#closedError());
     }
     this.#forgetDestroyed();
-    if (this.#openSessions.size === 0) return;
-    await new Promise<void>((resolve) => {
-      const cancel = this.#options.clock.after(this.#options.limits.closeGraceMs, () => {
-        for (const session of this.#openSessions) session.destroy(stopped);
-        resolve();
-      });
-      for (const session of this.#openSessions) {
-        session.once("close", () => {
-          if (this.#openSessions.size > 0) return;
-          cancel();
-          resolve();
-        });
-        session.close();
-      }
-    });
+  }
+
+  #allClosed(): Promise<unknown> {
+    const closeOf = (session: ClientHttp2Session): Promise<void> =>
+      new Promise((resolve) => session.once("close", resolve));
+    return Promise.all([...this.#openSessions].map(closeOf));
   }
 
   #hasMoved({ remoteAddress, hasAccepted }: Ready): boolean {
@@ -396,6 +398,7 @@ export class Http2Session {
   }
 
   #becameOverdue(connecting: Connecting, error: TransportError): void {
+    if (this.#options.awaitsSlowHandshake?.() === true) return;
     connecting.settle(error);
     if (this.#quickRedials === 0) return;
     this.#quickRedials -= 1;

@@ -41,8 +41,8 @@ export class SessionPool {
     for (const { session } of this.#pooled) session.notifyResponseByteRead(stream);
   }
 
-  drain(): void {
-    for (const { session } of this.#pooled) session.drain();
+  async drain(): Promise<void> {
+    await Promise.all(this.#pooled.map(({ session }) => session.drain()));
   }
 
   async close(): Promise<void> {

@@ -16,6 +16,7 @@ import {
   sessionWithManualClock,
 } from "../support/scripted-server.js";
 
+const SLOW_LINK_MS = 5_000;
 const RESTARTED = new TransportError("killed", "the peer restarted");
 
 async function end({ here, there }: OpenStream): Promise<void> {
@@ -42,11 +43,12 @@ describe("a drained session", () => {
     const { clock, session, request, stream } = await open();
     const last = await request();
     const connection = stream.here.session;
-    session.drain();
+    const drained = session.drain();
     await end(stream);
+    expect(await stateOf(drained)).toBe("pending");
     await end(last);
-    await expectSoon(clock, () => connection?.destroyed).toBe(true);
-    expect(clock.timerCount).toBe(0);
+    await drained;
+    expect([connection?.destroyed, clock.timerCount]).toEqual([true, 0]);
   });
 
   it("stays open for a patient call while the peer is silent", async () => {
@@ -55,7 +57,7 @@ describe("a drained session", () => {
     const call = new AbortController();
     const silences: unknown[] = [];
     void session.keepOpenFor(once(call.signal, "abort"), (silence) => silences.push(silence));
-    session.drain();
+    void session.drain();
     wire.freeze();
     await clock.advance(LIMITS.pingIntervalMs + 2 * LIMITS.pingTimeoutMs);
     expect([silences.length, stream.here.destroyed]).toEqual([1, false]);
@@ -66,11 +68,11 @@ describe("a drained session", () => {
   it("fails its streams if the peer freezes", async () => {
     const { wire, clock, session, stream } = await open();
     stream.here.on("error", () => {});
-    session.drain();
+    void session.drain();
     wire.freeze();
     await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs);
     await expectSoon(clock, () => stream.here.destroyed).toBe(true);
-    expect([session.state, clock.timerCount]).toEqual(["idle", 0]);
+    expect([session.state, clock.timerCount]).toEqual(["closed", 0]);
   });
 });
 
@@ -86,12 +88,17 @@ describe("a connecting session", () => {
   }
 
   it("times out at connectTimeoutMs without reporting a disconnect", async () => {
-    const { clock, session, losses, failure } = await dialling();
+    const sockets: Socket[] = [];
+    const { clock, session, losses, failure } = await dialling((socket) =>
+      socket.once("data", () => sockets.push(socket)),
+    );
+    await expectSoon(clock, () => sockets).toHaveLength(1);
     await clock.advance(LIMITS.connectTimeoutMs - 1);
     session.endBackoff();
     expect(session.state).toBe("connecting");
     await clock.advance(1);
     expect(await failure).toMatchObject({ failure: "frozen" });
+    await clock.advance(SLOW_LINK_MS);
     expect([losses, clock.timerCount]).toEqual([[], 0]);
   });
 
@@ -118,22 +125,20 @@ describe("a connecting session", () => {
     const sockets: Socket[] = [];
     const { clock, session } = await dialling((socket) => sockets.push(socket.resume()));
     await expectSoon(clock, () => sockets).toHaveLength(1);
-    if (event === "time") await clock.advance(LIMITS.connectTimeoutMs);
+    if (event === "time") await clock.advance(SLOW_LINK_MS);
     else if (event === "reset") session.reset(RESTARTED);
     else await session.close();
     await expectSoon(clock, () => sockets[0]?.destroyed).toBe(true);
   });
 });
 
-describe("a session that allows for a slow link", () => {
-  const slowLinkMs = 5 * LIMITS.connectTimeoutMs;
-
+describe("a session on a slow link", () => {
   /** Resolves when the first call has timed out on a connection whose peer has accepted it, and sends nothing. */
   async function overdue() {
     const wire = await wireTo((await scriptedServer()).port);
     onTestFinished(() => wire.close());
     wire.freeze();
-    const { clock, session } = sessionWithManualClock(wire.port, { slowLinkMs });
+    const { clock, session } = sessionWithManualClock(wire.port);
     const failure = failureOf(session.maxStreams());
     await expectSoon(clock, () => wire.accepted()).toBe(1);
     await new Promise((resolve) => setImmediate(resolve));
@@ -153,7 +158,7 @@ describe("a session that allows for a slow link", () => {
   it("redials at once if the link has been fast, but allows for a slow one after three attempts", async () => {
     const wire = await wireTo((await scriptedServer()).port);
     onTestFinished(() => wire.close());
-    const { clock, session } = sessionWithManualClock(wire.port, { slowLinkMs });
+    const { clock, session } = sessionWithManualClock(wire.port);
     await session.maxStreams();
     session.reset(RESTARTED);
     wire.freeze();
@@ -178,7 +183,7 @@ describe("a session that allows for a slow link", () => {
     const sockets: Socket[] = [];
     const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
     onTestFinished(() => server.close());
-    const { clock, session } = sessionWithManualClock(server.port, { slowLinkMs });
+    const { clock, session } = sessionWithManualClock(server.port);
     const fast = session.maxStreams();
     await expectSoon(clock, () => sockets).toHaveLength(1);
     sockets.pop()?.write(emptySettings);
@@ -200,9 +205,22 @@ describe("a session that allows for a slow link", () => {
     expect(clock.timerCount).toBe(0);
   });
 
+  it("lets a call wait for an overdue handshake if it is told to", async () => {
+    const wire = await wireTo((await scriptedServer()).port);
+    onTestFinished(() => wire.close());
+    wire.freeze();
+    const { clock, session } = sessionWithManualClock(wire.port, { awaitsSlowHandshake: () => true });
+    const streams = session.maxStreams();
+    await expectSoon(clock, () => wire.accepted()).toBe(1);
+    await new Promise((resolve) => setImmediate(resolve));
+    await clock.advance(2 * LIMITS.connectTimeoutMs);
+    wire.thaw();
+    expect(await streams).toBe(100);
+  });
+
   it("gives the connection up at its own limit", async () => {
     const { clock, session } = await overdue();
-    await clock.advance(slowLinkMs - LIMITS.connectTimeoutMs - 1);
+    await clock.advance(SLOW_LINK_MS - LIMITS.connectTimeoutMs - 1);
     expect(session.state).toBe("connecting");
     await clock.advance(1);
     expect([session.state, clock.timerCount]).toEqual(["backingOff", 0]);

@@ -1,0 +1,149 @@
+// The connections to one address, and the choice among them for each call.
+
+import type { DescMessage, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
+import type { ContextValues, Transport, UnaryResponse } from "@connectrpc/connect";
+import { isBuiltIn } from "../calls/built-in.js";
+import { ExchangeBySize } from "../exchange/exchange-by-size.js";
+import { ExchangeClient } from "../exchange/exchange-client.js";
+import { MAX_SHARED_BYTES } from "../exchange/exchange-codec.js";
+import { callByExchange } from "../exchange/exchange-transport.js";
+import { callTransport } from "../sessions/call-transport.js";
+import { Http2Session, type Http2SessionOptions } from "../sessions/http2-session.js";
+import { SessionPool } from "../sessions/session-pool.js";
+import type { StreamSource } from "../sessions/stream-source.js";
+import { describeError, TransportError } from "../transport-errors.js";
+import { encodeInput } from "../wire/encode-input.js";
+import { type ConnectionListener, NEEDS_RESPONSE_HEADERS, ON_CONNECTION, ON_SILENCE } from "./peer-dialer.js";
+
+export interface AddressConnectionsOptions extends Omit<Http2SessionOptions, "authority"> {
+  /** The size limit of a request or a response. */
+  readonly maxMessageBytes: number;
+  /** Returns a new object, to which a call adds its own headers. @throws TransportError before anything is sent */
+  readonly defaultHeaders: () => Record<string, string>;
+}
+
+interface UnaryCall<I extends DescMessage> {
+  readonly signal: AbortSignal | undefined;
+  readonly timeoutMs: number | undefined;
+  readonly headers: HeadersInit | undefined;
+  readonly input: MessageInitShape<I>;
+  readonly values: ContextValues | undefined;
+}
+
+export class AddressConnections {
+  /** The session for small calls. */
+  readonly session: Http2Session;
+  readonly #options: AddressConnectionsOptions;
+  readonly #streams: SessionPool;
+  readonly #uploads: Http2Session;
+  readonly #exchange: ExchangeBySize;
+  readonly #plain: Transport;
+  readonly #plainUploads: Transport;
+
+  constructor(address: string, options: AddressConnectionsOptions) {
+    this.#options = options;
+    const { clock, tls, maxMessageBytes } = options;
+    const authority = `${tls === undefined ? "http" : "https"}://${address}`;
+    const createSession = (carriesUploads = false): Http2Session =>
+      new Http2Session({ ...options, authority, carriesUploads });
+    const exchangeOn = (shared: Http2Session): ExchangeClient =>
+      new ExchangeClient({ source: sourceOf(shared), clock, maxResponseBytes: maxMessageBytes });
+    this.session = createSession();
+    this.#streams = new SessionPool(this.session, createSession);
+    this.#uploads = createSession(true);
+    this.#exchange = new ExchangeBySize(exchangeOn(this.session), exchangeOn(this.#uploads));
+    this.#plain = this.#plainTransport(this.#streams);
+    this.#plainUploads = this.#plainTransport(this.#uploads);
+  }
+
+  /** @param mustOvertake gives the call a stream of its own, so that it waits behind no other call */
+  unary<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    { signal, timeoutMs, headers, input, values }: UnaryCall<I>,
+    mustOvertake: boolean,
+  ): Promise<UnaryResponse<I, O>> {
+    const onSilence = values?.get(ON_SILENCE);
+    const kept = <T>(call: Promise<T>, bytes: number): Promise<T> =>
+      onSilence === undefined
+        ? call
+        : (bytes > MAX_SHARED_BYTES ? this.#uploads : this.session).keepOpenFor(call, onSilence);
+    if (mustOvertake || values?.get(NEEDS_RESPONSE_HEADERS) === true || !isBuiltIn(method)) {
+      // Large requests have their own session, for the reason given in ExchangeBySize.
+      const bytes = encodeInput(method.input, input).length;
+      const separate = bytes > MAX_SHARED_BYTES ? this.#plainUploads : this.#plain;
+      return kept(separate.unary(method, signal, timeoutMs, headers, input), bytes);
+    }
+    const own = addHeaders(this.#options.defaultHeaders(), headers);
+    const shared: Pick<ExchangeClient, "call"> =
+      onSilence === undefined
+        ? this.#exchange
+        : { call: (call) => kept(this.#exchange.call(call), call.body.length) };
+    return callByExchange(shared, method, { signal, timeoutMs, headers: own, input });
+  }
+
+  readonly stream: Transport["stream"] = (method, signal, timeoutMs, headers, input, values) => {
+    const listener = values?.get(ON_CONNECTION);
+    const transport = listener === undefined ? this.#plain : this.#plainTransport(this.#streams, listener);
+    return transport.stream(method, signal, timeoutMs, headers, input, values);
+  };
+
+  /** Drops the connections, because they lead to another server than intended. */
+  reject(error: unknown): void {
+    for (const session of [this.session, this.#uploads])
+      session.reject(new TransportError("refused", describeError(error)));
+    this.#exchange.close();
+  }
+
+  /** Refuses new calls, and resolves when those in flight have ended, however long they take. */
+  async drain(): Promise<void> {
+    const drained = Promise.all([this.#streams.drain(), this.#uploads.drain()]);
+    this.#exchange.close();
+    await drained;
+  }
+
+  /** Calls in flight have up to `limits.closeGraceMs` to finish. */
+  async close(): Promise<void> {
+    this.#exchange.close();
+    await Promise.all([this.#streams.close(), this.#uploads.close()]);
+  }
+
+  #plainTransport(sessions: SessionPool | Http2Session, onConnection?: ConnectionListener): Transport {
+    const { maxMessageBytes, defaultHeaders } = this.#options;
+    return callTransport("connect", {
+      baseUrl: this.session.authority,
+      request: async (method, path, headers) => {
+        const stream = await sessions
+          .request(method, path, { ...defaultHeaders(), ...headers })
+          .catch(refused);
+        if (stream.session !== undefined) onConnection?.(stream.session);
+        return stream;
+      },
+      notifyResponseByteRead: (stream) => sessions.notifyResponseByteRead(stream),
+      readMaxBytes: maxMessageBytes,
+      writeMaxBytes: maxMessageBytes,
+    });
+  }
+}
+
+function sourceOf(session: Http2Session): StreamSource {
+  return {
+    request: (...request) => session.request(...request).catch(refused),
+    notifyResponseByteRead: (stream) => session.notifyResponseByteRead(stream),
+    isCurrent: (stream) => session.isCurrent(stream),
+    get connection() {
+      return session.connection;
+    },
+  };
+}
+
+/** Marks a session error as `refused`. Whatever its cause, this call never got a stream. */
+function refused(error: unknown): never {
+  throw new TransportError("refused", describeError(error), error);
+}
+
+/** Avoids the `Headers` class for plain objects, because it costs more than the rest of a call. */
+function addHeaders(target: Record<string, string>, headers: HeadersInit = {}): Record<string, string> {
+  const fields = Symbol.iterator in headers ? new Headers(headers) : Object.entries(headers);
+  for (const [name, value] of fields) target[name.toLowerCase()] = String(value);
+  return target;
+}
