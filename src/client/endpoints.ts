@@ -7,6 +7,7 @@ import {
   requireDialable,
   trimAddresses,
 } from "../rpc/dialing/address.js";
+import { shown } from "../util/shown.js";
 
 /** Thrown for an invalid placement center or client configuration. The message names the wrong value and what is allowed. */
 export class PlacementConfigInvalid extends Error {
@@ -35,8 +36,21 @@ export function parseEndpoints(given: unknown): readonly string[] {
     typeof endpoint === "string" ? endpoint : formatAddress(readAddress(endpoint, "endpoint", invalidConfig)),
   );
   const trimmed = trimAddresses(texts);
-  for (const endpoint of trimmed) requireDialable(endpoint, "endpoint", invalidConfig);
+  for (const endpoint of trimmed) {
+    refuseUrl(endpoint);
+    requireDialable(endpoint, "endpoint", invalidConfig);
+  }
   return trimmed;
+}
+
+/** A server that renders a web page runs the page's code with the client for Node.js. */
+function refuseUrl(endpoint: string): void {
+  if (!/^https?:\/\//i.test(endpoint)) return;
+  throw invalidConfig(
+    `endpoint ${shown(endpoint)} is a URL, but a client in Node.js needs the host:port that the node advertises, ` +
+      "as in 127.0.0.1:7001. URLs are for web pages: if a server renders yours, create the client in an effect, " +
+      "which runs only in the browser",
+  );
 }
 
 export function invalidConfig(message: string): PlacementConfigInvalid {

@@ -124,6 +124,8 @@ describe("endpoints", () => {
     ["a:1,b", 'endpoint "b" has no port'],
     [["a:1", "b:0"], 'endpoint "b:0" has port 0'],
     [[{ host: "a", port: 0 }], 'endpoint "a:0" has port 0'],
+    [["https://a:1"], 'endpoint "https://a:1" is a URL, but a client in Node.js needs the host:port'],
+    ["a:1, http://b", "if a server renders yours, create the client in an effect"],
   ])("rejects %j", (given, message) => {
     expect(() => parseEndpoints(given)).toThrow(message);
     expect(() => parseEndpoints(given)).toThrow(PlacementConfigInvalid);

@@ -1,8 +1,11 @@
-// The server and the components of docs/database/views.md, as printed, on real processes and in Chromium.
+// The server and the components of docs/database/views.md, as printed: rendered by Node.js, hydrated in Chromium, on real processes.
 
+import { execFile } from "node:child_process";
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { promisify } from "node:util";
 import { build, transform } from "esbuild";
+import type { Page, Request } from "playwright-core";
 import { expect, onTestFinished, test } from "vitest";
 import { compileScript, parse } from "vue/compiler-sfc";
 import { freePorts } from "../../support/ports.js";
@@ -15,19 +18,42 @@ import { openViewsAt } from "./support/open-views.js";
 
 const open = useBrowser();
 
-const MAIN = `
-import { connectDatabase } from "raft-node/client";
+const COMPONENTS = `
 import { createElement, StrictMode } from "react";
-import { createRoot } from "react-dom/client";
-import { createApp, ref } from "vue";
+import { createSSRApp, h, ref, shallowRef } from "vue";
 import InReact from "./in-react.tsx";
 import InVue from "./in-vue.ts";
 
-document.body.innerHTML = "<main></main><main></main>";
-createRoot(document.body.firstChild).render(createElement(StrictMode, {}, createElement(InReact)));
-createApp(InVue).mount(document.body.lastChild);
-Object.assign(globalThis, { connectDatabase, ref });
+const reactPage = (props) => createElement(StrictMode, {}, props && createElement(InReact, props));
+const vueProps = shallowRef(PROPS);
+const vuePage = createSSRApp(() => vueProps.value && h(InVue, vueProps.value));
 `;
+
+const ON_SERVER = `
+import { renderToString as renderReact } from "react-dom/server";
+import { renderToString as renderVue } from "vue/server-renderer";
+
+console.log("<main>" + renderReact(reactPage(PROPS)) + "</main><main>" + (await renderVue(vuePage)) + "</main>");
+`;
+
+/** `render` gives both components new props, or unmounts them. */
+const IN_BROWSER = `
+import { connectDatabase } from "raft-node/client";
+import { hydrateRoot } from "react-dom/client";
+
+const root = hydrateRoot(document.body.firstChild, reactPage(PROPS));
+vuePage.mount(document.body.lastChild);
+function render(props) {
+  root.render(reactPage(props));
+  vueProps.value = props;
+}
+Object.assign(globalThis, { connectDatabase, ref, render });
+`;
+
+interface Props {
+  readonly endpoints: string;
+  readonly id: number;
+}
 
 function snippetAfter(words: string): string {
   const [, rest = ""] = readFileSync(join(PROJECT_ROOT, "docs/database/views.md"), "utf8").split(words);
@@ -54,17 +80,21 @@ async function startNode(folder: string, options: object): Promise<TestProcess> 
   return node;
 }
 
-async function bundlePage(folder: string, client: object): Promise<string> {
+async function bundle(folder: string, platform: "node" | "browser", props: Props): Promise<string> {
   const { descriptor } = parse(snippetAfter("With Vue:"));
+  const isServer = platform === "node";
+  const vue = { id: "broker", inlineTemplate: true, templateOptions: { ssr: isServer, ssrCssVars: [] } };
   const files = {
-    "store.mts": snippetAfter("`store.mts`").replace("{ endpoints,", `{ ...${JSON.stringify(client)},`),
+    "follow-broker.ts": snippetAfter("`follow-broker.ts`"),
     "in-react.tsx": snippetAfter("With React:"),
-    "in-vue.ts": compileScript(descriptor, { id: "partitions", inlineTemplate: true }).content,
+    "in-vue.ts": compileScript(descriptor, vue).content,
   };
   for (const [name, code] of Object.entries(files)) writeFileSync(join(folder, name), code);
-  const stdin = { contents: MAIN, resolveDir: folder };
   const { outputFiles } = await build({
-    stdin,
+    stdin: { contents: COMPONENTS + (isServer ? ON_SERVER : IN_BROWSER), resolveDir: folder },
+    define: { PROPS: JSON.stringify(props) },
+    platform,
+    packages: isServer ? "external" : "bundle",
     bundle: true,
     format: "esm",
     jsx: "automatic",
@@ -74,52 +104,111 @@ async function bundlePage(folder: string, client: object): Promise<string> {
   return outputFiles[0]?.text ?? "";
 }
 
+/** The client for Node.js refuses the page's URLs, so this fails if a component creates one. */
+async function renderOnServer(folder: string, props: Props): Promise<string> {
+  const args = ["--input-type=module", "--eval", await bundle(folder, "node", props)];
+  const { stdout, stderr } = await promisify(execFile)(process.execPath, args, { cwd: folder });
+  expect(stderr).toBe("");
+  return stdout.trim();
+}
+
+/** Opens a page with both components for broker 7. Its nodes have not been started. */
+async function openPage(nodeCount: number) {
+  const folder = projectFolder();
+  const origin = await serveEmptyPage();
+  const listeners = (await freePorts(2 * nodeCount)).map((port) => `127.0.0.1:${port}`);
+  const addresses = listeners.slice(0, nodeCount);
+  const http = listeners.slice(nodeCount);
+  const endpoints = http.map((address) => `http://${address}`).join();
+  const html = await renderOnServer(folder, { endpoints, id: 7 });
+  const page = await open(origin);
+  await page.evaluate(`document.body.innerHTML = ${JSON.stringify(html)}`);
+  await expectBoth(page, "Connecting");
+  await page.addScriptTag({ type: "module", content: await bundle(folder, "browser", { endpoints, id: 7 }) });
+  await page.waitForFunction("globalThis.render !== undefined");
+  await page.evaluate(
+    `void (db = ref(connectDatabase(${JSON.stringify({ endpoints, deadlineMs: 60_000 })})))`,
+  );
+  const start = (advertise: string, at: number): Promise<TestProcess> =>
+    startNode(folder, {
+      addresses,
+      advertise,
+      http: http[at],
+      dataDir: `data/${at}`,
+      allowedOrigins: [origin],
+    });
+  return {
+    page,
+    startNodes: (): Promise<TestProcess[]> => Promise.all(addresses.map(start)),
+    openViews: (): Promise<number[]> => Promise.all(http.map(openViewsAt)),
+    render: (id: number | undefined): Promise<void> =>
+      page.evaluate(`render(${id === undefined ? undefined : JSON.stringify({ endpoints, id })})`),
+    assign: (partition: number, owner: number): Promise<void> =>
+      page.evaluate(`db.value.commands.assign(${JSON.stringify({ topic: "a", partition, owner })})`),
+  };
+}
+
+function expectBoth(page: Page, text: string): Promise<void> {
+  return expect.poll(() => page.locator("main").allTextContents()).toEqual([text, text]);
+}
+
 test.runIf(hasBrowser)(
   "the guide's React and Vue components follow a view through the death of nodes",
   async () => {
-    const folder = projectFolder();
-    const origin = await serveEmptyPage();
-    const listeners = (await freePorts(6)).map((port) => `127.0.0.1:${port}`);
-    const addresses = listeners.slice(0, 3);
-    const http = listeners.slice(3);
-    const start = (at: number): Promise<TestProcess> =>
-      startNode(folder, {
-        addresses,
-        advertise: addresses[at],
-        http: http[at],
-        dataDir: `data/${at}`,
-        allowedOrigins: [origin],
-      });
-    const nodes = await Promise.all([0, 1, 2].map(start));
-    const client = { endpoints: http.map((address) => `http://${address}`), deadlineMs: 60_000 };
-    const page = await open(origin);
-    const expectBoth = (text: string): Promise<void> =>
-      expect.poll(() => page.locator("main").allTextContents(), { timeout: 60_000 }).toEqual([text, text]);
-    const assign = (partition: number, owner: number): Promise<void> =>
-      page.evaluate(`db.value.commands.assign(${JSON.stringify({ topic: "a", partition, owner })})`);
-    await page.addScriptTag({ type: "module", content: await bundlePage(folder, client) });
-    await expectBoth("Live");
+    const { page, startNodes, openViews, assign } = await openPage(3);
+    const nodes = await startNodes();
+    await expectBoth(page, "Live");
 
     // A client and a view also work inside a ref.
-    await page.evaluate(`void (db = ref(connectDatabase(${JSON.stringify(client)})))`);
     await assign(0, 7);
-    await expectBoth("Livea/0");
+    await expectBoth(page, "Livea/0");
     const inRef = `db.value.views.ofBroker(7).then(ref).then(async ({ value: view }) => {
     await view.sync();
     for await (const { rows } of view) return [rows.length, view.tables.partitions.size, view.isConnected, view.close()];
   })`;
     expect(await page.evaluate(inRef)).toEqual([1, 1, true, undefined]);
 
-    const openViews = (): Promise<number[]> => Promise.all(http.map(openViewsAt));
-    await expect.poll(async () => (await openViews()).sort()).toEqual([0, 0, 1]);
-    await nodes[(await openViews()).indexOf(1)]?.kill();
+    await expect.poll(async () => (await openViews()).reduce((sum, count) => sum + count)).toBe(2);
+    await nodes[(await openViews()).findIndex((count) => count > 0)]?.kill();
     await assign(1, 7);
-    await expectBoth("Livea/0a/1");
+    await expectBoth(page, "Livea/0a/1");
 
     await Promise.all(nodes.map((node) => node.kill()));
-    await expectBoth("Reconnectinga/0a/1");
-    await Promise.all([0, 1, 2].map(start));
+    await expectBoth(page, "Connectinga/0a/1");
+    await startNodes();
     await assign(0, 8);
-    await expectBoth("Livea/1");
+    await expectBoth(page, "Livea/1");
+  },
+);
+
+test.runIf(hasBrowser)(
+  "the guide's components close their views when they unmount or get new props, even while they open",
+  async () => {
+    const { page, startNodes, openViews, render, assign } = await openPage(1);
+    await startNodes();
+    await assign(0, 7);
+    await assign(1, 8);
+    await expectBoth(page, "Livea/0");
+
+    await render(8);
+    await expectBoth(page, "Livea/1");
+    await expect.poll(openViews).toEqual([2]);
+
+    // The requests get no response, so these views are still opening when their components unmount.
+    const opening = new Set<Request>();
+    page.on("requestfailed", (request) => opening.delete(request));
+    await page.route("**/View", (route) => void opening.add(route.request()));
+    await render(7);
+    await expectBoth(page, "Connecting");
+    await expect.poll(() => opening.size).toBe(2);
+    await render(undefined);
+    await expectBoth(page, "");
+    await expect.poll(() => opening.size).toBe(0);
+    await expect.poll(openViews).toEqual([0]);
+
+    await page.unroute("**/View");
+    await render(7);
+    await expectBoth(page, "Livea/0");
+    await expect.poll(openViews).toEqual([2]);
   },
 );
