@@ -1,7 +1,7 @@
 // The server and the components of docs/database/views.md, as printed: rendered by Node.js, hydrated in Chromium, on real processes.
 
 import { execFile } from "node:child_process";
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { build, transform } from "esbuild";
@@ -10,8 +10,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { compileScript, parse } from "vue/compiler-sfc";
 import { freePorts } from "../../support/ports.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TestProcess } from "../../support/test-process.js";
+import { userProject } from "../../support/user-project.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { serveEmptyPage } from "./support/empty-page.js";
 import { openViewsAt } from "./support/open-views.js";
@@ -60,15 +60,6 @@ function snippetAfter(words: string): string {
   return /```\w+\n(.*?)```/s.exec(rest)?.[1] ?? expect.fail(`the guide has no snippet after ${words}`);
 }
 
-function projectFolder(): string {
-  const folder = temporaryFolder();
-  mkdirSync(join(folder, "node_modules"));
-  symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
-  for (const name of ["zod", "react", "react-dom", "vue"])
-    symlinkSync(join(PROJECT_ROOT, "node_modules", name), join(folder, "node_modules", name));
-  return folder;
-}
-
 async function startNode(folder: string, options: object): Promise<TestProcess> {
   const server = snippetAfter("`views-server.mts`").replace(
     "expose:",
@@ -114,7 +105,7 @@ async function renderOnServer(folder: string, props: Props): Promise<string> {
 
 /** Opens a page with both components for broker 7. Its nodes have not been started. */
 async function openPage(nodeCount: number) {
-  const folder = projectFolder();
+  const folder = userProject("zod", "react", "react-dom", "vue");
   const origin = await serveEmptyPage();
   const listeners = (await freePorts(2 * nodeCount)).map((port) => `127.0.0.1:${port}`);
   const addresses = listeners.slice(0, nodeCount);

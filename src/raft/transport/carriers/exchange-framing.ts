@@ -1,5 +1,5 @@
 // Envelopes as SendRaftMessage calls on a CallService.Exchange stream, which keeps them in order. This pipelines them to peers
-// without StreamRaftMessages: earlier releases, and nodes that are mounted in another server.
+// without StreamRaftMessages: those of earlier releases.
 
 import { ExchangeResponseSchema } from "../../../gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../rpc/exchange/exchange-codec.js";
