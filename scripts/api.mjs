@@ -16,6 +16,9 @@ const REPORTS = {
 };
 /** The entry points that another one offers whole. */
 const PASSED_ON = { advanced: ["runtime"] };
+/** Programs can depend on a declaration that a signature uses, even if they cannot import it. Never raise this number. */
+const MAX_UNEXPORTED = 644;
+const UNEXPORTED = /^(?:abstract class|class|const|enum|function|interface|let|type) /gm;
 const COMPILER_OPTIONS = {
   module: "nodenext",
   lib: ["es2023", "esnext.disposable"],
@@ -70,16 +73,25 @@ function extract(specifier, modules, scratch) {
   return [`api/${name}.api.md`, report];
 }
 
-/** @returns {Promise<boolean>} whether the committed files are up to date; prints those that are not. */
+/** @returns {boolean} whether the reports stay within the limit of unexported declarations; prints what to do otherwise. */
+function checkUnexported(reports) {
+  const count = reports.flatMap(([, text]) => text.match(UNEXPORTED) ?? []).length;
+  if (count <= MAX_UNEXPORTED) return true;
+  console.error(
+    `${count} declarations are reachable but not exported, and the limit is ${MAX_UNEXPORTED}. After npm run fix, the diff of api/ shows ` +
+      "the new ones, which lack `export`. Export them, or mark the new members that use them as @internal",
+  );
+  return false;
+}
+
+/** @returns {Promise<boolean>} whether the committed files are up to date and within the limit; prints the problems. */
 export async function checkApi({ write = false } = {}) {
   await ensureBuilt();
   // API Extractor needs its entry file inside the package.
   const scratch = mkdtempSync(join(root, "dist", "api-"));
   try {
-    const files = [
-      ...Object.entries(REPORTS).map(([name, modules]) => extract(name, modules, scratch)),
-      ["api/entry-points.txt", exportList()],
-    ];
+    const reports = Object.entries(REPORTS).map(([name, modules]) => extract(name, modules, scratch));
+    const files = [...reports, ["api/entry-points.txt", exportList()]];
     const outdated = files.filter(
       ([path, text]) => !existsSync(join(root, path)) || readFileSync(join(root, path), "utf8") !== text,
     );
@@ -91,7 +103,7 @@ export async function checkApi({ write = false } = {}) {
         console.error(`${path} is out of date: run npm run fix, and check the diff for breaking changes`);
       }
     }
-    return write || outdated.length === 0;
+    return checkUnexported(reports) && (write || outdated.length === 0);
   } finally {
     rmSync(scratch, { recursive: true, force: true });
   }

@@ -14,7 +14,10 @@ export interface LeaseContext {
   readonly random: () => number;
 }
 
-/** A lease held by this client. It renews itself, and reports that it is lost before any node can have expired it. */
+/**
+ * A lease of the store, held by this client. It renews itself, and reports that it is lost before any node can have expired it.
+ * Its counterpart for a database is `HeldLease`.
+ */
 export class Lease implements AsyncDisposable {
   /** The lease's id, which `set` takes as `leaseId`. */
   readonly id: bigint;
@@ -23,6 +26,7 @@ export class Lease implements AsyncDisposable {
   readonly #context: LeaseContext;
   readonly #holder: LeaseHolder;
 
+  /** For this package's own use. Programs call `grantLease`. */
   constructor(term: LeaseTerm, context: LeaseContext) {
     this.id = term.id;
     this.ttlMs = term.ttlMs;

@@ -7,20 +7,24 @@ import { type Catalog, EMPTY_CATALOG } from "./catalog.js";
 import type { LeaseCountdowns } from "./lease-rows.js";
 import type { SlowHandlers } from "./slow-handlers.js";
 
+/** For this package's own use, with all of its members. Programs reach a database through their replica. */
 export class Database {
-  /** False until the log has made the state a database. Before that, it is blank or belongs to `previous`. */
+  /** False until the log has made the state a database. Before that, it is blank or belongs to `previous`. For this package's own use. */
   isActive = false;
-  /** The catalog of the applied state. */
+  /** The catalog of the applied state. For this package's own use. */
   catalog: Catalog = EMPTY_CATALOG;
-  /** Counts the rows that this node's handlers have inserted where a build or a backfill has yet to go. */
+  /** Counts the rows that this node's handlers have inserted where a build or a backfill has yet to go. For this package's own use. */
   insertedAhead = 0;
-  /** Whether the state still belongs to the machine that the definition names as `previous`. */
+  /** Whether the state still belongs to the machine that the definition names as `previous`. For this package's own use. */
   needsMoveIn = false;
-  /** Whether this node, or a new member that gets its log, could still apply a command of `previous`. */
+  /** Whether this node, or a new member that gets its log, could still apply a command of `previous`. For this package's own use. */
   needsPrevious = false;
-  /** Whether the format that unique indexes and `nulls: "first"` need is enabled. */
+  /** Whether the format that unique indexes and `nulls: "first"` need is enabled. For this package's own use. */
   allowsIndexOptions = false;
-  /** Defined during this node's first attempt to enable that format. Commands wait for it, so that none escapes a unique index. */
+  /**
+   * Defined during this node's first attempt to enable that format. Commands wait for it, so that none escapes a unique index.
+   * For this package's own use.
+   */
   hold: Promise<void> | undefined;
   /** @internal Defined while this node leads a database with leases. */
   countdowns: LeaseCountdowns | undefined;

@@ -29,7 +29,7 @@ export interface TableRangeOptions<Key> {
   readonly limit?: number | undefined;
 }
 
-/** A table as queries see it. */
+/** A table as the queries of a durable machine see it. Its counterpart for a database is `ReadableTable`. */
 export interface ReadonlyTable<Key, Value> {
   /** Returns a copy of the value. To change the stored value, `put` it. */
   get(key: Key): Value | undefined;
@@ -39,7 +39,10 @@ export interface ReadonlyTable<Key, Value> {
   range(options?: TableRangeOptions<Key>): IterableIterator<[Key, Value]>;
 }
 
-/** A table as handlers see it. Reads include the handler's own writes. */
+/**
+ * A table as the handlers of a durable machine see it. Reads include the handler's own writes. Its counterpart for a database is
+ * `WritableTable` of `raft-node/advanced`.
+ */
 export interface Table<Key, Value> extends ReadonlyTable<Key, Value> {
   /** Sets the value of a key. */
   put(key: Key, value: Value): void;
@@ -50,12 +53,12 @@ export interface Table<Key, Value> extends ReadonlyTable<Key, Value> {
 export type KeyOf<Definition> = Definition extends TableDefinition<infer Key, unknown> ? Key : never;
 export type ValueOf<Definition> = Definition extends TableDefinition<TableKey, infer Value> ? Value : never;
 
-/** The first argument of the handlers of a durable machine. */
+/** The first argument of the handlers of a durable machine. Its counterpart for a database is `WritableTables`. */
 export type Transaction<Tables> = {
   readonly [Name in keyof Tables]: Table<KeyOf<Tables[Name]>, ValueOf<Tables[Name]>>;
 };
 
-/** The first argument of the queries of a durable machine. */
+/** The first argument of the queries of a durable machine. Its counterpart for a database is `ReadableTables`. */
 export type ReadTransaction<Tables> = {
   readonly [Name in keyof Tables]: ReadonlyTable<KeyOf<Tables[Name]>, ValueOf<Tables[Name]>>;
 };
