@@ -33,7 +33,6 @@ async function prepareCluster() {
     writeFileSync(path("node-1.key"), key);
     return new X509Certificate(cert).fingerprint256;
   };
-  issue();
   const endpoints = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const start = (address: string): TestProcess => {
     const env = {
@@ -79,7 +78,13 @@ function statusOfGarbage(address: string, tls: Partial<Identity>): Promise<numbe
 
 test("nodes on the HTTP/2 server of Node.js keep a view and a lease through a failover and a rolling restart", async () => {
   const { issue, start, client } = await prepareCluster();
+  const expectServing = (address: string, fingerprint: string): Promise<void> =>
+    expect
+      .poll(() => fingerprintAt(address, client.tls), { interval: 250, timeout: 120_000 })
+      .toBe(fingerprint);
+  const original = issue();
   const nodes = new Map(client.endpoints.map((address) => [address, start(address)]));
+  for (const address of client.endpoints) await expectServing(address, original);
   const db = connectDatabase<typeof machine>(client);
   onTestFinished(() => db.close());
   const view = await db.views.alive();
@@ -103,13 +108,14 @@ test("nodes on the HTTP/2 server of Node.js keep a view and a lease through a fa
   await expectAlive("w1", "w2");
   await db.leases.workers.renew("w1", epoch);
 
-  // The view's stream is on a random node, so each of them stops once.
+  // The view's stream is on a random node, so each of them stops once. The survivors first reload their certificates.
   start(leader);
-  for (const address of survivors) await expect.poll(() => fingerprintAt(address, client.tls)).toBe(renewed);
+  for (const address of client.endpoints) await expectServing(address, renewed);
   for (const address of survivors) {
     nodes.get(address)?.signal("SIGTERM");
     expect(await nodes.get(address)?.finished).toMatchObject({ status: 0 });
     start(address);
+    await expectServing(address, renewed);
     await expectAlive("w1", "w2");
   }
   await lease.release();
