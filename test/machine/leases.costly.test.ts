@@ -228,6 +228,27 @@ describe("a countdown", () => {
     await second;
   });
 
+  test.each(["has ended", "is renewed with a longer TTL"])(
+    "causes no more frequent rounds once a short lease %s",
+    async (how) => {
+      const { leader, wait } = await start();
+      const roundsIn = async (ms: number): Promise<number> => {
+        const { readRounds } = leader.raft.metrics.counters;
+        await wait(ms);
+        return leader.raft.metrics.counters.readRounds - readRounds;
+      };
+      const [epoch] = await Promise.all(
+        ["a", "b"].map((name) => leader.commands.join({ name, ttlMs: 2_000 })),
+      );
+      await leader.commands.revoke("b");
+      // Until its next renewal, the holder relies on the short TTL.
+      await leader.commands.join({ name: "a", epoch, ttlMs: TTL_MS });
+      expect(await roundsIn(1_000)).toBeGreaterThan(3);
+      await (how === "has ended" ? wait(2_000) : leader.leases.workers.renew("a", epoch ?? 0));
+      expect(await roundsIn(5_000)).toBeOneOf([4, 5]);
+    },
+  );
+
   test("causes no more work once its row is gone", async () => {
     const { leader, wait } = await start();
     await leader.commands.revoke("w1");
@@ -367,6 +388,35 @@ describe("the end of a lease", () => {
     await follower.commands.join({ name: "w1", epoch: 1 });
     await wait(2 * TTL_MS);
     expect(await follower.queries.ends()).toEqual(["w1 expired"]);
+    await wait(2_000);
+    expect(await follower.queries.ends()).toEqual(["w1 expired", "w1 expired"]);
+  });
+
+  test.each([
+    ["the same epoch stays valid", 1, TTL_MS],
+    ["a new epoch has ended", 2, "notFound"],
+  ])("leaves a row that onEnd puts back after a release: the lease with %s", async (_, epoch, result) => {
+    const { follower } = await start({
+      machine: workersRelease((name, { workers }) => workers.put(name, { epoch })),
+    });
+    await follower.commands.join({ name: "w1", epoch: 1 });
+    await (await follower.leases.workers.hold("w1", 1)).release();
+    expect(await follower.leases.workers.renew("w1", 1).catch(({ code }) => code)).toBe(result);
+    expect(await follower.queries.workers()).toEqual(["w1"]);
+  });
+
+  test("does not repeat for a row that onEnd puts back without an epoch", async () => {
+    const { follower, epoch, wait } = await start({
+      machine: workersRelease((name, { workers }) => workers.put(name, Object({}))),
+    });
+    await wait(3 * TTL_MS);
+    expect([await follower.queries.workers(), await follower.queries.ends()]).toEqual([
+      ["w1"],
+      ["w1 expired"],
+    ]);
+    await expect(follower.leases.workers.hold("w1", epoch)).rejects.toMatchObject({
+      code: "invalidArgument",
+    });
   });
 });
 

@@ -20,6 +20,7 @@ import type { RecordChange } from "../records.js";
 import type { RecordSource } from "../state/buffered-records.js";
 import { tablePrefix } from "../tables/table.js";
 import type { Confirmations } from "./confirmations.js";
+import { GrantedTtls } from "./granted-ttls.js";
 import { GRACE_MS, LeaseClock, TICK_MS } from "./lease-clock.js";
 
 export interface Countdown {
@@ -28,6 +29,8 @@ export interface Countdown {
   readonly epoch: bigint;
   /** The TTL that the next renewal grants. */
   ttlMs: number;
+  /** The TTL of the last grant or renewal, on which the holder relies. */
+  grantedMs: number;
   /** When the lease ends, by the lease clock. */
   dueMs: number;
 }
@@ -55,7 +58,7 @@ interface EndInFlight {
 interface Timers {
   readonly clock: LeaseClock;
   readonly wheel: TimerWheel<Countdown>;
-  shortestTtlMs: number;
+  readonly ttls: GrantedTtls;
 }
 
 /** The commands of clients wait behind these ends. */
@@ -199,18 +202,23 @@ export class Countdowns implements LeaseCountdowns {
     if (valid === undefined) return row;
     const { epoch, ttlMs } = valid;
     this.#timers ??= emptyContext().runInAsyncScope(() => this.#startTimers());
-    this.#timers.shortestTtlMs = Math.min(this.#timers.shortestTtlMs, ttlMs);
     if (countdown?.epoch === epoch) countdown.ttlMs = ttlMs;
-    else this.#start({ table: leases.table, recordKey, epoch, ttlMs, dueMs: 0 });
+    else this.#start({ table: leases.table, recordKey, epoch, ttlMs, grantedMs: ttlMs, dueMs: 0 });
     return row;
   }
 
   #start(countdown: Countdown): void {
     this.#countdowns.set(countdown.recordKey, countdown);
+    this.#timers?.ttls.add(countdown.grantedMs);
     this.#schedule(countdown, countdown.ttlMs + GRACE_MS);
   }
 
   #restart(countdown: Countdown): void {
+    if (countdown.grantedMs !== countdown.ttlMs) {
+      this.#timers?.ttls.remove(countdown.grantedMs);
+      this.#timers?.ttls.add(countdown.ttlMs);
+      countdown.grantedMs = countdown.ttlMs;
+    }
     const delayMs = countdown.ttlMs + GRACE_MS;
     // After a failed end, the time is that of a retry, on which no holder relies.
     if (this.#failures.delete(countdown.recordKey)) this.#schedule(countdown, delayMs);
@@ -226,19 +234,20 @@ export class Countdowns implements LeaseCountdowns {
     this.#countdowns.delete(countdown.recordKey);
     this.#failures.delete(countdown.recordKey);
     this.#timers?.wheel.cancel(countdown);
+    this.#timers?.ttls.remove(countdown.grantedMs);
     if (this.size === 0) this.#stopTimers();
   }
 
   #startTimers(): Timers {
     const { clock, confirmations } = this.#options;
     const tick = (): void => {
-      confirmations.probe(timers.shortestTtlMs * PROBE_SHARE);
+      confirmations.probe(timers.ttls.shortestMs * PROBE_SHARE);
       this.#endDue();
     };
     const timers: Timers = {
       clock: new LeaseClock(clock, tick, () => confirmations.isOverdue),
       wheel: new TimerWheel(TICK_MS, 0),
-      shortestTtlMs: Number.POSITIVE_INFINITY,
+      ttls: new GrantedTtls(),
     };
     return timers;
   }
