@@ -53,7 +53,14 @@ export {
 } from "./gen/service_pb.js";
 export { CommandRejected } from "./protocol/command-rejected.js";
 export { errorDetail } from "./protocol/connect-errors.js";
-export type { HeldLease, LeaseTable, LeaseTables } from "./protocol/leases/lease-types.js";
+export type {
+  DatabaseLeaseTable,
+  HeldLease,
+  LeaseRun,
+  LeaseTable,
+  LeaseTables,
+  WhileHeldOptions,
+} from "./protocol/leases/lease-types.js";
 export { rejectionOf } from "./protocol/rejections.js";
 export { ChangesCompacted, CommandFailed } from "./protocol/typed/errors.js";
 export { viewStore } from "./protocol/views/live-view.js";

@@ -46,7 +46,14 @@ export {
   type WritableTables,
 } from "./machine/index.js";
 export type { ReplicaViewFunction, ReplicaViews } from "./machine/replica/local-views.js";
-export type { HeldLease, LeaseTable, LeaseTables } from "./protocol/leases/lease-types.js";
+export type {
+  DatabaseLeaseTable,
+  HeldLease,
+  LeaseRun,
+  LeaseTable,
+  LeaseTables,
+  WhileHeldOptions,
+} from "./protocol/leases/lease-types.js";
 export type {
   View,
   ViewDifference,

@@ -1,6 +1,7 @@
 // Reaches the leases of one table through DatabaseService.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
+import { Code, ConnectError } from "@connectrpc/connect";
 import { type DatabaseLeaseSchema, DatabaseService } from "../../gen/service_pb.js";
 import { CommandRejected, type RejectionParts } from "../../protocol/command-rejected.js";
 import { SYSTEM_HOLDER_CLOCK } from "../../protocol/leases/lease-holder.js";
@@ -8,20 +9,33 @@ import { LEASE_COMMAND, type LeaseId } from "../../protocol/leases/lease-id.js";
 import type { LeaseSource } from "../../protocol/leases/lease-source.js";
 import { toJsonText } from "../../protocol/values/json-text.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
+import { messageOf } from "../../util/thrown.js";
+import { endsFeed } from "../failure-table.js";
+import { emitWarning } from "../warn-once.js";
 import type { DatabaseCalls } from "./database-calls.js";
 
 const { renewLease, releaseLease } = DatabaseService.method;
 
 export function remoteLeases(calls: DatabaseCalls, name: string): LeaseSource {
+  /** Until a node has responded to a renewal, a 404 suggests a wrong option. */
+  let wasServed = false;
   return {
     table: name,
     clock: SYSTEM_HOLDER_CLOCK,
     deadlineMs: calls.deadlineMs,
     stopped: calls.closed,
     random: () => Math.random(),
+    warn: (message, lease, error) => emitWarning(`${message} (${lease}): ${messageOf(error)}`),
+    isOutage(error) {
+      if (!(error instanceof ConnectError) || endsFeed(error)) return false;
+      // A proxy without a node responds with 404, and a host that restarts does not have the group yet.
+      const isAbsent = error.code === Code.Unimplemented || error.code === Code.NotFound;
+      return error.code === Code.Unavailable || (isAbsent && wasServed);
+    },
     async renew(lease, options) {
       const request = { name, lease: toMessage(lease), rejectionAsText: true };
       const { ttlMs, rejectionText } = await calls.repeatable(renewLease, request, options);
+      wasServed = true;
       if (rejectionText === "") return ttlMs;
       throw new CommandRejected(LEASE_COMMAND, ...(decodeValue(rejectionText) as RejectionParts));
     },

@@ -67,6 +67,7 @@ function localSource(link: LeaseLink, table: string, releases: CommandSender): L
     },
     deadlineMs: port.defaultDeadlineMs,
     random: () => port.random(),
+    warn: (message, lease, error) => port.logger.warn({ lease, error, needsAction: true }, message),
     async renew(lease, options) {
       const [ttlMs = 0] = await sendRenewal(link, { table, lease }, options);
       if (ttlMs > 0) return ttlMs;

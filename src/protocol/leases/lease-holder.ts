@@ -91,6 +91,14 @@ export class LeaseHolder {
     return this.#shareMs(MARGIN_SHARE);
   }
 
+  /** Returns `remainingMs`, and gives up at once if that is 0, so that a late response cannot raise it again. */
+  remainingMsOrLapse(): number {
+    const { remainingMs } = this;
+    if (remainingMs === 0 && !this.signal.aborted)
+      this.lose("it could not be renewed in time", this.#failure);
+    return remainingMs;
+  }
+
   /** Stops renewing, and aborts the signal. */
   lose(why: string, cause?: unknown): void {
     this.#cancelExpiry?.();

@@ -13,6 +13,10 @@ export interface LeaseSource {
   /** Aborts when the node stops, or the client is closed. */
   readonly stopped: AbortSignal;
   random(): number;
+  /** @param lease is kept apart from the message, because the default logger reports only so many different messages */
+  warn(message: string, lease: string, error: unknown): void;
+  /** Whether an error of `renew` is that of an outage, although it is no `RaftNodeError`. Default: none is. */
+  isOutage?(error: unknown): boolean;
   /** Returns the TTL. @throws CommandRejected `notFound`, or RaftNodeError */
   renew(lease: LeaseId, options: StateCallOptions): Promise<number>;
   /** Returns the TTL of each lease, or 0 if it needs a call of `renew`, which then has the reason. */

@@ -2,7 +2,7 @@
 
 import type { StateCallOptions } from "../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
-import { onAbortOf } from "../../util/shared-signal.js";
+import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
 import { requireKnownOptions } from "../../util/unknown-option.js";
 import { CommandRejected } from "../command-rejected.js";
@@ -10,33 +10,55 @@ import { isObject } from "../values/object-kinds.js";
 import { elapsedMs, LeaseHolder, type Renewal, readClocks, reliableMs, STEP_SHARE } from "./lease-holder.js";
 import { describeLease, type LeaseId, leaseId } from "./lease-id.js";
 import type { LeaseSource } from "./lease-source.js";
-import type { HeldLease, LeaseTable } from "./lease-types.js";
+import type { DatabaseLeaseTable, HeldLease } from "./lease-types.js";
 import { RenewalBatches } from "./renewal-batches.js";
+import { whileHeld } from "./while-held.js";
 
 /** Behind a proxy, a client cannot see that its renewal has reached a frozen node. This leaves time for four attempts. */
 const RESEND_SHARE = 0.15;
 
-export function leaseTable(source: LeaseSource): LeaseTable<unknown> {
+export function leaseTable(source: LeaseSource): DatabaseLeaseTable<unknown> {
   const batches = new RenewalBatches(source);
   return {
     renew: async (key, epoch, options) => source.renew(leaseId(key, epoch), checked(options)),
     async hold(key, epoch, options) {
       const lease = leaseId(key, epoch);
-      const first = await firstRenewal(source, lease, checked(options));
-      source.stopped.throwIfAborted();
-      const holder = new LeaseHolder(first, {
-        clock: source.clock,
-        random: () => source.random(),
-        renew: (deadlineMs, lost) => timed(source, () => batches.renew(lease, deadlineMs, lost)),
-        isGone: (error) => error instanceof CommandRejected,
-        lossError: (why, cause) => lossError(describeLease(source.table, lease), why, cause),
-        resendShare: RESEND_SHARE,
-      });
-      const unlink = onAbortOf(source.stopped, () => holder.lose("its client or node has stopped"));
-      onAbortOf(holder.signal, unlink);
+      const holder = await startHolder(source, batches, lease, checked(options));
       return new Lease(holder, (limits) => source.release(lease, limits));
     },
+    async whileHeld(key, epoch, work, options) {
+      const lease = leaseId(key, epoch);
+      if (typeof work !== "function")
+        throw invalid("whileHeld needs a function, as in whileHeld(key, epoch, async (lease) => { … })");
+      const stop = checkedSignal(checked(options, ["signal"], "whileHeld").signal, invalid);
+      if (options !== undefined && "aborted" in options)
+        throw invalid("whileHeld takes its signal in an object, as in { signal: stop }");
+      const hold = (limits: StateCallOptions): Promise<LeaseHolder> =>
+        startHolder(source, batches, lease, limits);
+      await whileHeld({ source, lease, hold, work, stop });
+    },
   };
+}
+
+async function startHolder(
+  source: LeaseSource,
+  batches: RenewalBatches,
+  lease: LeaseId,
+  options: StateCallOptions,
+): Promise<LeaseHolder> {
+  const first = await firstRenewal(source, lease, options);
+  source.stopped.throwIfAborted();
+  const holder = new LeaseHolder(first, {
+    clock: source.clock,
+    random: () => source.random(),
+    renew: (deadlineMs, lost) => timed(source, () => batches.renew(lease, deadlineMs, lost)),
+    isGone: (error) => error instanceof CommandRejected,
+    lossError: (why, cause) => lossError(describeLease(source.table, lease), why, cause),
+    resendShare: RESEND_SHARE,
+  });
+  const unlink = onAbortOf(source.stopped, () => holder.lose("its client or node has stopped"));
+  onAbortOf(holder.signal, unlink);
+  return holder;
 }
 
 /** A call may have waited for an election, or for a frozen node. It is then repeated, so that this time does not shorten the lease. */
@@ -77,10 +99,14 @@ function lossError(subject: string, why: string, cause: unknown): RaftNodeError 
 }
 
 /** @throws RaftNodeError `invalidArgument` */
-function checked(options: StateCallOptions = {}): StateCallOptions {
+function checked(
+  options: StateCallOptions = {},
+  names: readonly string[] = ["deadlineMs", "signal"],
+  owner = "a lease's call",
+): StateCallOptions {
   if (!isObject(options))
-    throw invalid(`the options of a lease's call must be an object, but are ${shown(options)}`);
-  requireKnownOptions(options, { names: ["deadlineMs", "signal"], owner: "a lease's call" }, invalid);
+    throw invalid(`the options of ${owner} must be an object, but are ${shown(options)}`);
+  requireKnownOptions(options, { names, owner }, invalid);
   return options;
 }
 

@@ -33,9 +33,43 @@ export interface LeaseTable<Key> {
   renew(key: Readonly<Key>, epoch: bigint | number, options?: StateCallOptions): Promise<number>;
 }
 
+/** One run of the work of `whileHeld`. */
+export interface LeaseRun {
+  /** Aborts when the lease lapses or ends, when the call is stopped, and when the run ends. Pass it to everything that the work awaits. */
+  readonly signal: AbortSignal;
+  /**
+   * How much longer the lease can be relied on. Check it before each action, because a paused process sees `signal` too late. Once it
+   * has read 0, it stays 0. After a stop, it is above 0 while the work finishes.
+   */
+  readonly remainingMs: number;
+}
+
+/** Options of `whileHeld`. */
+export interface WhileHeldOptions {
+  /** Stops the call: it aborts the run, awaits the work, releases the lease, and resolves. Default: none. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** The `LeaseTable` of a client, a replica or a test cluster. */
+export interface DatabaseLeaseTable<Key> extends LeaseTable<Key> {
+  /**
+   * Holds the lease of a row, runs `work`, and releases the lease when that returns or throws. After a lapse, or a `RaftNodeError` of
+   * an outage, it runs `work` again, which must therefore be safe to repeat. Runs never overlap, and an outage may have any length.
+   * @throws CommandRejected `notFound` if the lease has ended, or another final error of `hold`
+   * @throws RaftNodeError `nodeStopped` if the client or node is closed
+   * @throws any other error of `work`, unless the run's signal has aborted
+   */
+  whileHeld(
+    key: Readonly<Key>,
+    epoch: bigint | number,
+    work: (lease: LeaseRun) => unknown,
+    options?: WhileHeldOptions,
+  ): Promise<void>;
+}
+
 /** The type of `db.leases` and `replica.leases`. */
 export type LeaseTables<M extends TypedMachine> = {
-  readonly [Name in keyof LeaseKeysOf<M>]: LeaseTable<LeaseKeysOf<M>[Name]>;
+  readonly [Name in keyof LeaseKeysOf<M>]: DatabaseLeaseTable<LeaseKeysOf<M>[Name]>;
 };
 
 /** Maps each table of leases to the type of its keys. */

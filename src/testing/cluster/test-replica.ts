@@ -37,7 +37,7 @@ const TypedTestNode = TestNode as new <M extends Machine>(
   machine: TypedStateMachine<M["types"]>,
 ) => TypedTestNode<M>;
 
-/** A `TestNode` with the typed API of its machine. Commands, queries and the calls of `leases` advance the simulated time as needed. */
+/** A `TestNode` with the typed API of its machine. Commands, queries, `hold`, `renew` and `release` advance the simulated time as needed. */
 export class TestReplica<M extends Machine = Machine> extends TypedTestNode<M> implements Replica<M> {
   readonly commands: Replica<M>["commands"];
   readonly queries: Replica<M>["queries"];

@@ -43,6 +43,10 @@ export class Link implements LeaseSource {
     return this.parts.random.float();
   }
 
+  warn(message: string, lease: string): void {
+    this.parts.world.note(lease, message);
+  }
+
   renew(lease: LeaseId, options: StateCallOptions): Promise<number> {
     const { world, judge } = this.parts;
     return this.#call(options, async (replica) => {
