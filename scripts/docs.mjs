@@ -36,6 +36,7 @@ const TABLES = {
   "examples/database/several-files/machine.ts": listing,
   "examples/database/several-files/stock.ts": listing,
   "examples/database/several-files/tables.ts": listing,
+  "examples/database/shard-worker.ts": listing,
   "examples/database/shards.ts": listing,
   "examples/database/soft-delete.ts": listing,
   "examples/database/tenants.test.ts": listing,

@@ -2,17 +2,18 @@
 
 import { appendFileSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { connectDatabase, type HeldLease, RaftNodeError } from "raft-node/client";
+import { connectDatabase, type LeaseRun, RaftNodeError } from "raft-node/client";
 import type { machine } from "./machine.js";
 
 const { ID = "1", ENDPOINTS = "127.0.0.1:7001", CLUSTER_ID, CA_FILE, TOKEN: token, STORAGE } = process.env;
 const tls = CA_FILE ? { ca: readFileSync(CA_FILE) } : undefined;
 const db = connectDatabase<typeof machine>({ endpoints: ENDPOINTS, clusterId: CLUSTER_ID, tls, token });
 const stop = new AbortController();
-const patient = { deadlineMs: Number.POSITIVE_INFINITY, signal: stop.signal };
 const session = await register(crypto.randomUUID());
 process.once("SIGTERM", () => stop.abort());
 console.log(`broker ${ID} registered with epoch ${session.epoch}`);
+// This waits out any outage. If the lease has ended, it throws, and the broker exits.
+await db.leases.brokers.whileHeld(session.id, session.epoch, serve, { signal: stop.signal });
 
 async function register(idempotencyKey: string): Promise<{ id: number; epoch: bigint }> {
   const broker = { id: Number(ID), address: `broker-${ID}:9092` };
@@ -23,36 +24,22 @@ async function register(idempotencyKey: string): Promise<{ id: number; epoch: bi
   });
 }
 
-async function serve(lease: HeldLease, signal: AbortSignal): Promise<void> {
-  const view = await db.views.ofBroker(session, { ...patient, signal });
+async function serve(lease: LeaseRun): Promise<void> {
+  const view = await db.views.ofBroker(session, { signal: lease.signal, deadlineMs: Infinity });
   const work = setInterval(() => {
     // A process that was frozen sees the signal too late, so each write checks the lease.
     for (const [key, { epoch = 0n }] of view.tables.partitions)
       if (STORAGE && lease.remainingMs > 0)
         appendFileSync(STORAGE, `${key.join("/")} ${epoch} ${session.epoch}\n`);
   }, 100);
-  for await (const { rows } of view) {
-    for (const { key, deleted } of rows)
-      console.log(`${key.join("/")} ${deleted ? "has left" : "is on"} broker ${ID}`);
-    console.log(`broker ${ID} has ${view.tables.partitions.size} partitions`);
-  }
-  clearInterval(work);
-  console.log(`broker ${ID} has stopped serving`);
-}
-
-let lease: HeldLease | undefined;
-while (!stop.signal.aborted) {
   try {
-    // This waits out an outage. If the lease has ended, it throws, and the broker exits.
-    lease = await db.leases.brokers.hold(session.id, session.epoch, patient);
-    await serve(lease, AbortSignal.any([lease.signal, stop.signal]));
-  } catch (error) {
-    if (!(error instanceof RaftNodeError && error.code === "aborted")) throw error;
+    for await (const { rows } of view) {
+      for (const { key, deleted } of rows)
+        console.log(`${key.join("/")} ${deleted ? "has left" : "is on"} broker ${ID}`);
+      console.log(`broker ${ID} has ${view.tables.partitions.size} partitions`);
+    }
+  } finally {
+    clearInterval(work);
+    console.log(`broker ${ID} has stopped serving`);
   }
-}
-try {
-  lease ??= await db.leases.brokers.hold(session.id, session.epoch);
-  await lease.release();
-} catch (error) {
-  console.error(`broker ${ID} leaves its lease to expire: ${error}`);
 }

@@ -45,7 +45,7 @@ test("the tests in docs/database/testing.md pass, and catch the page's planted b
   const folder = newProject();
   const write = (edit: (code: string) => string): void => saveFiles("docs/database/testing.md", folder, edit);
   write((code) => code.replace("seeds: 10", "seeds: 2"));
-  expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);
+  expect(runTests(folder)).toMatch(/# pass 3\n# fail 0\n/);
   write((code) => code.replace('counters.put("tokens", token);', ""));
   expect(runTests(folder, "simulation.test.mjs")).toMatch(
     /seed 1: the invariant is violated.*command acquire\(/s,

@@ -1,10 +1,11 @@
 // The leases of a database through real nodes: for `connectDatabase`, for curl, and with `authorize`.
 
-import { Code, type Interceptor } from "@connectrpc/connect";
+import { once } from "node:events";
+import { Code, ConnectError, type Interceptor } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { whileActive } from "../../../examples/database/active-worker.js";
 import * as registry from "../../../examples/database/registry.js";
-import { type ClusterTransportOptions, connectDatabase, type HeldLease } from "../../../src/client.js";
+import { type ClusterTransportOptions, connectDatabase, type LeaseRun } from "../../../src/client.js";
 import { type EmbedMachineOptions, embedRaftNode, type Machine } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { machine, workersRelease } from "../../machine/workers.js";
@@ -16,6 +17,7 @@ import { PATIENT } from "./shop.js";
 /** No lease with this TTL expires during a test. */
 const ttlMs = 3_600_000;
 const expose = { commands: ["join", "joinMany"], leases: ["workers", "seats"] } as const;
+const REGISTRY = { commands: ["join"], leases: ["workers"] } as const;
 
 async function start<M extends Machine>(
   options: Pick<EmbedMachineOptions<M>, "machine" | "expose" | "forwarding">,
@@ -163,17 +165,74 @@ test("authorize decides each lease, and can replace its key but add no field", a
   expect(await replica.queries.ends()).toEqual(["own released"]);
 });
 
-test("the manual's active worker continues with its epoch after a pause, and hands over when it stops", async () => {
+/** Collects the process warnings of `whileHeld`. */
+function recordWarnings(): string[] {
+  const warnings: string[] = [];
+  const record = ({ message }: Error): void => void (message.includes("whileHeld") && warnings.push(message));
+  process.on("warning", record);
+  onTestFinished(() => void process.off("warning", record));
+  return warnings;
+}
+
+test("closing a client rejects whileHeld after the work, without a release or a warning", async () => {
   const { db, replica } = await start({
     machine: registry.machine,
-    expose: { commands: ["join"], leases: ["workers"] },
+    expose: { ...REGISTRY, views: { alive: {} } },
   });
-  const turns: { address: string; epoch: bigint; lease: HeldLease }[] = [];
+  const warnings = recordWarnings();
+  const epoch = await db.commands.join({ name: "w1", address: "a" });
+  const work = vi.fn(async ({ signal }: LeaseRun) => {
+    db.close();
+    await db.views.alive(undefined, { signal });
+  });
+  for (const _ of ["during the work", "before the call"])
+    await expect(db.leases.workers.whileHeld("w1", epoch, work)).rejects.toMatchObject({
+      code: "nodeStopped",
+    });
+  expect((await replica.views.alive()).tables.workers.has("w1")).toBe(true);
+  expect([work.mock.calls.length, warnings]).toEqual([1, []]);
+});
+
+test.each([
+  ["waits out a proxy without a node", Code.Unimplemented, undefined],
+  ["waits out a hook that cannot decide", Code.Unavailable, undefined],
+  ["rejects when the hook refuses", Code.PermissionDenied, Code.PermissionDenied],
+])("whileHeld of a client %s", async (_, code, result) => {
+  let isFailing = false;
+  const fail = (by: "proxy" | "hook"): true => {
+    if (isFailing && (by === "proxy") === (code === Code.Unimplemented)) throw new ConnectError("no", code);
+    return true;
+  };
+  const { connect } = await start({ machine, expose: { ...expose, authorize: () => fail("hook") } });
+  const proxy: Interceptor = (next) => async (request) => fail("proxy") && next(request);
+  const db = connect({ interceptors: [proxy] });
+  const epoch = await db.commands.join({ name: "w1", ttlMs });
+  await db.leases.workers.renew("w1", epoch);
+  const warnings = recordWarnings();
+  isFailing = true;
+  const call = db.leases.workers.whileHeld("w1", epoch, () => {}).catch((error: ConnectError) => error.code);
+  if (result === undefined) {
+    await expect.poll(() => warnings).toEqual([expect.stringContaining("keeps trying")]);
+    isFailing = false;
+  }
+  expect(await call).toBe(result);
+});
+
+test("whileHeld of a client rejects if no node lists the table", async () => {
+  const { db } = await start({ machine, expose: { leases: ["workers"] } });
+  const call = db.leases.seats.whileHeld(["row", 0], 1, () => {});
+  await expect(call).rejects.toMatchObject({ code: Code.Unimplemented });
+});
+
+test("the manual's active worker hands over when it stops", async () => {
+  const { db, replica } = await start({ machine: registry.machine, expose: REGISTRY });
+  const events: string[] = [];
   const candidate = (address: string) => {
     const stop = new AbortController();
-    const work = async (lease: HeldLease, epoch: bigint): Promise<void> => {
-      turns.push({ address, epoch, lease });
-      await vi.waitUntil(() => lease.signal.aborted || stop.signal.aborted, PATIENT.deadlineMs);
+    const work = async ({ signal }: LeaseRun): Promise<void> => {
+      events.push(`${address} starts`);
+      await once(signal, "abort");
+      events.push(`${address} ends`);
     };
     const running = whileActive(db, address, work, stop.signal);
     return (): Promise<void> => {
@@ -181,15 +240,11 @@ test("the manual's active worker continues with its epoch after a pause, and han
       return running;
     };
   };
-  const addresses = (): string[] => turns.map(({ address }) => address);
   const stopFirst = candidate("a");
-  await expect.poll(addresses).toEqual(["a"]);
+  await expect.poll(() => events).toEqual(["a starts"]);
   const stopSecond = candidate("b");
-  turns[0]?.lease.abandon();
-  await expect.poll(addresses).toEqual(["a", "a"]);
-  expect(turns[1]?.epoch).toBe(turns[0]?.epoch);
   await stopFirst();
-  await expect.poll(addresses).toEqual(["a", "a", "b"]);
+  await expect.poll(() => events).toEqual(["a starts", "a ends", "b starts"]);
   await stopSecond();
   expect((await replica.views.alive()).tables.workers.size).toBe(0);
 });

@@ -168,7 +168,7 @@ test("a broker says why it cannot register, and exits cleanly on SIGTERM during 
   const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
   const ENDPOINTS = `127.0.0.1:${port}`;
   const brokers = LANGUAGES.map((language, at) =>
-    runBroker(language, folder, { ENDPOINTS, ID: `${at + 1}` }),
+    runBroker(language, folder, { ENDPOINTS, ID: `${at + 1}`, NODE_REDIRECT_WARNINGS: undefined }),
   );
   for (const broker of brokers)
     await expect.poll(() => broker.stderr, { timeout: 60_000 }).toContain(ENDPOINTS);

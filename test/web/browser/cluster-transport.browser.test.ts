@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { build } from "esbuild";
 import type { Page } from "playwright-core";
 import { expect, test } from "vitest";
-import type { RemoteDatabase, View } from "../../../src/client/cluster/browser.js";
+import type { LeaseRun, RemoteDatabase, View } from "../../../src/client/cluster/browser.js";
 import { embedRaftNode } from "../../../src/index.js";
 import { NODE, oneAddress } from "../../client/database/job-nodes.js";
 import { MINE } from "../../client/database/jobs.js";
@@ -119,6 +119,14 @@ test.runIf(hasBrowser)("a page keeps renewing a lease until it is released or re
   await kept.evaluate((lease) => lease.release());
   expect(await kept.evaluate(({ signal }) => signal.reason.message)).toContain("released");
   expect(await replica.queries.ends()).toEqual(["kept released"]);
+
+  const afterWork = await db.evaluate(async ({ commands, leases }) => {
+    const runs: LeaseRun[] = [];
+    await leases.workers.whileHeld("task", await commands.join({ name: "task" }), (run) => runs.push(run));
+    return runs.map(({ signal, remainingMs }) => [signal.aborted, remainingMs]);
+  });
+  expect(afterWork).toEqual([[true, 0]]);
+  expect(await replica.queries.ends()).toEqual(["kept released", "task released"]);
 });
 
 test.runIf(hasBrowser)("a call that waits behind six feeds names the browser's limit", async () => {
