@@ -1,6 +1,7 @@
 // `whileHeld` and the recipes that use it, on simulated time.
 
-import { once } from "node:events";
+import { EventEmitter, once } from "node:events";
+import { transform } from "esbuild";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { whileActive } from "../../examples/database/active-worker.js";
 import * as registry from "../../examples/database/registry.js";
@@ -10,6 +11,7 @@ import { CommandRejected, type LeaseRun, RaftNodeError } from "../../src/index.j
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { World } from "../../src/testing/cluster/world.js";
 import { testCluster } from "../../src/testing.js";
+import { readText } from "../support/source-files.js";
 import { machine, TTL_MS, workersRelease } from "./workers.js";
 
 const NOT_FOUND = { name: "CommandRejected", code: "notFound" };
@@ -424,6 +426,32 @@ describe("the call", () => {
     });
     expect(await node.queries.workers()).toEqual(["w1"]);
   });
+});
+
+test("the guide's worker pauses in an outage, continues after it, and releases on SIGTERM", async () => {
+  const [, snippet = ""] =
+    /## Hold a lease.*?```ts\n(.*?)```/s.exec(readText("docs/database/leases.md")) ?? [];
+  const { code } = await transform(snippet, { loader: "ts" });
+  const program = new Function("db", "act", "process", `return (async () => {${code}})()`);
+  await using cluster = await testCluster({ machine: registry.machine, logger: SILENT });
+  const db = cluster.node(1);
+  const act = vi.fn(() => new Promise<void>((resolve) => db.clock.after(100, resolve)));
+  const actionsIn = async (ticks: number): Promise<number> => {
+    act.mockClear();
+    await cluster.tick(ticks);
+    return act.mock.calls.length;
+  };
+  const signals = new EventEmitter();
+  const running = program(db, act, signals);
+  expect(await actionsIn(50)).toBeGreaterThan(0);
+  cluster.partition([1], [2]);
+  await cluster.tick(100);
+  expect(await actionsIn(100)).toBe(0);
+  cluster.heal();
+  expect(await actionsIn(50)).toBeGreaterThan(0);
+  signals.emit("SIGTERM");
+  await cluster.run(running);
+  expect((await db.views.alive()).tables.workers.size).toBe(0);
 });
 
 // The recipes sleep in real time, so their tests poll.
