@@ -8,16 +8,22 @@ import { NEWEST_FORMAT } from "../../machine/formats.js";
 import { handleOf } from "../../machine/replica/replica-handle.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
+import { transportLimits } from "../../raft/transport/limits.js";
 import { routeTable } from "../../rpc/calls/route-table.js";
 import type { RaftGroup } from "../embedded-node.js";
 import { versionsOf } from "../monitoring/machine-monitor.js";
 import { loadMessages, usageOf } from "../monitoring/node-usage.js";
 import { RecentLoad } from "../monitoring/recent-load.js";
 import { clientsAddressAt } from "../process/addresses.js";
+import type { HostProcess } from "../process/host-process.js";
 import { securityReport } from "../security/security-report.js";
 import { accessRoutes } from "../services/access/access-service.js";
 import { adminRoutes } from "../services/admin-service.js";
-import { healthRoutes } from "../services/monitoring/health-service.js";
+import {
+  DEFAULT_MAX_WATCHES,
+  type HealthService,
+  healthService,
+} from "../services/monitoring/health-service.js";
 import { metricsRoutes } from "../services/monitoring/metrics-service.js";
 import { Readiness } from "../services/monitoring/readiness.js";
 import { reflectionRoutes } from "../services/reflection-service.js";
@@ -31,6 +37,7 @@ import type { StartedNode } from "./start-node.js";
 export interface GroupServices {
   readonly clientRoutes: (router: ConnectRouter) => void;
   readonly readiness: Readiness;
+  readonly health: HealthService;
 }
 
 /** @param onRoutesError receives any error from the application's `routes`. If it returns, the group is served without them. */
@@ -103,14 +110,23 @@ export function mountServices<M extends StateMachine>(
     onRoutesError(error);
   }
   const names = services.map(({ typeName }) => typeName);
-  mounts.push(healthRoutes({ readiness, calls, clock, services: () => names }));
+  const maxWatches = maxHealthWatches(host.options);
+  const health = healthService({ readiness, calls, clock, services: () => names, maxWatches });
+  mounts.push((router) => router.service(Health, health));
   mounts.push(reflectionRoutes({ calls, services: () => [...services, Health] }));
   return {
     clientRoutes: (router) => {
       for (const mount of mounts) mount(router);
     },
     readiness,
+    health,
   };
+}
+
+/** A gRPC client keeps a watch open on each connection, and avoids a node that refuses it. */
+export function maxHealthWatches(options: HostProcess["options"]): number {
+  const listeners = options.clients === undefined ? 1 : 2;
+  return Math.max(DEFAULT_MAX_WATCHES, listeners * transportLimits(options.transportLimits).maxConnections);
 }
 
 /** Returns all services that `mounts` register. */

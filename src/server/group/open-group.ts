@@ -28,6 +28,8 @@ export interface OpenGroup<M extends StateMachine> {
   readonly started: StartedNode;
   /** Created on first use, because clients never call most groups. @throws any error that `routes` throws */
   readonly services: () => GroupServices;
+  /** Like `services().health`, but only logs an error of `routes`. */
+  readonly health: () => GroupServices["health"];
   /** The routes for client calls that name this group. */
   readonly clientRoutes: Routes;
   /** The routes for the calls of other members. */
@@ -88,6 +90,7 @@ export async function openGroup<M extends StateMachine>(
         mounted((error) => {
           throw error;
         }),
+      health: () => mounted(logRoutesError).health,
       clientRoutes,
       memberRoutes: (router) => memberRoutes(host, id, started)(router),
       close: () => {

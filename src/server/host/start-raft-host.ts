@@ -41,6 +41,7 @@ import { ReplicaRequests } from "./groups/replica-requests.js";
 import { ReplicaRestores } from "./groups/restore-replica.js";
 import { splitGroup } from "./groups/split.js";
 import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "./host-services.js";
+import { hostHealthRoutes } from "./monitoring/host-health.js";
 import { hostMetrics, hostMetricsPage } from "./monitoring/host-metrics.js";
 import { HostReadiness, hostStatus } from "./monitoring/host-pages.js";
 import { placeGroup } from "./place-group.js";
@@ -106,9 +107,11 @@ export async function startRaftHost<M extends StateMachine>(
       restores,
       balanceLeaders: () => balance.run(),
     };
-    const listeners = await serveGroups(host, groups, managed);
+    const closing = new AbortController();
+    const listeners = await serveGroups(host, groups, managed, closing.signal);
     const close = (): Promise<void> => {
       balance.stop();
+      closing.abort();
       return groups.close();
     };
     function createGroup(group: CreateGroupOptions): Promise<RaftGroup<M>>;
@@ -219,10 +222,16 @@ function serveGroups<M extends StateMachine>(
   host: HostProcess,
   groups: HostedGroups<M>,
   managed: ManagedHost,
+  closing: AbortSignal,
 ) {
   const views = managed.groups;
   const readiness = new HostReadiness(host, groups, managed.directory);
-  const hostRoutes = hostServiceRoutes(host, managed, groups);
+  const services = hostServiceRoutes(host, managed, groups);
+  const health = hostHealthRoutes(host, readiness, () => groups.find(0n)?.open?.health(), closing);
+  const hostRoutes: Routes = (router) => {
+    services(router);
+    health(router);
+  };
   const toPeers = peerRoutes(host, (id, _, message) => groups.join(id, readInvitation(message)));
   const withoutGroup = routesWithoutGroup(host, groups);
   const routesOf = (id: GroupId, from: "memberRoutes" | "clientRoutes"): Routes | undefined =>

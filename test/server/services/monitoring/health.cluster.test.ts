@@ -3,18 +3,30 @@
 
 import { once } from "node:events";
 import { connect } from "node:http2";
-import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { Code, ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { describe, expect, onTestFinished, test } from "vitest";
-import { Health, HealthCheckResponse_ServingStatus } from "../../../../src/gen/grpc/health/v1/health_pb.js";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import {
+  Health,
+  type HealthCheckResponse,
+  HealthCheckResponse_ServingStatus,
+} from "../../../../src/gen/grpc/health/v1/health_pb.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import type { NodeStatus } from "../../../../src/raft/runtime/status/status.js";
+import { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
+import { startRaftHost } from "../../../../src/server/host/start-raft-host.js";
+import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
+import { healthRoutes } from "../../../../src/server/services/monitoring/health-service.js";
 import { PrometheusText } from "../../../../src/server/services/monitoring/prometheus-text.js";
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";
+import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { TestCluster } from "../../../store/cluster.js";
 import { nodeStatus } from "../../../support/node-status.js";
-import { BlockedTextStateMachine } from "../../../support/text-state-machine.js";
+import { closeAfterTest } from "../../../support/teardown.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { BlockedTextStateMachine, TextStateMachine } from "../../../support/text-state-machine.js";
+import { FAKE_DIALER, FakeNode } from "../fakes.js";
 import { addressesFor, startWords } from "../nodes.js";
 
 const { SERVING, NOT_SERVING, SERVICE_UNKNOWN } = HealthCheckResponse_ServingStatus;
@@ -156,6 +168,68 @@ describe("a running node", () => {
   });
 });
 
+test("more than a thousand watches share one timer and one check, and each learns of a change", async () => {
+  const clock = new ManualClock();
+  const calls = new LeaderCalls({ node: new FakeNode(), dialer: FAKE_DIALER, clock });
+  const probeDisk = vi.fn(async () => {});
+  const readiness = new Readiness({ node: { status: () => nodeStatus({ leaderId: 1n }) }, probeDisk });
+  const routes = healthRoutes({ readiness, calls, clock, services: () => [], intervalMs: 300 });
+  const client = createClient(Health, createRouterTransport(routes));
+  const watches = Array.from({ length: 1_001 }, () => client.watch({})[Symbol.asyncIterator]());
+  const next = async () => new Set(await Promise.all(watches.map(nextStatus)));
+  expect(await next()).toEqual(new Set([SERVING]));
+  expect(clock.timerCount).toBe(1);
+
+  probeDisk.mockRejectedValue(new Error("no space left"));
+  const changed = next();
+  await clock.advance(300);
+  expect(await changed).toEqual(new Set([NOT_SERVING]));
+  expect(probeDisk).toHaveBeenCalledTimes(2);
+  calls.endStreams();
+  expect(clock.timerCount).toBe(0);
+});
+
+describe("a host", () => {
+  async function startHost() {
+    const host = await startRaftHost({
+      id: 1,
+      clusterId: "test",
+      dataDir: temporaryFolder(),
+      listen: (await addressesFor(1))[0]?.address ?? expect.fail(),
+      // A watch that delayed the shutdown would exceed the test's timeout.
+      shutdownGraceMs: 600_000,
+      group: () => ({ stateMachine: async () => new TextStateMachine() }),
+    });
+    closeAfterTest(host);
+    const dialer = new ConnectDialer();
+    onTestFinished(() => dialer.close());
+    return { host, client: createClient(Health, dialer.dial(formatAddress(host.address))) };
+  }
+
+  test("reports its own readiness to a watch without a group, until it closes", async () => {
+    const { host, client } = await startHost();
+    const watch = client.watch({})[Symbol.asyncIterator]();
+    expect(await nextStatus(watch)).toBe(SERVING);
+    const space = vi.spyOn(GroupLogs.prototype, "space", "get").mockReturnValue("exhausted");
+    onTestFinished(() => space.mockRestore());
+    expect(await nextStatus(watch)).toBe(NOT_SERVING);
+    space.mockRestore();
+    await Promise.all([expect(watch.next()).rejects.toMatchObject({ code: Code.Unavailable }), host.close()]);
+  });
+
+  test.for([0, 7])("reports the readiness of group %i only to a call that names it", async (id) => {
+    const { host, client } = await startHost();
+    const named = { headers: { "raft-group": `${id}` } };
+    await expect(client.check({}, named)).rejects.toMatchObject({ code: Code.NotFound });
+    await expect.poll(() => client.check({})).toMatchObject({ status: SERVING });
+    // This group has no leader, because it waits to be added.
+    await host.createGroup({ id, members: [] });
+    expect(await client.check({}, named)).toMatchObject({ status: NOT_SERVING });
+    for (const service of ["", "raftnode.v1.RaftAdminService"])
+      expect(await client.check({ service })).toMatchObject({ status: SERVING });
+  });
+});
+
 test("a node is not ready until it has caught up after starting", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("no address");
@@ -227,6 +301,10 @@ test("metrics use the Prometheus text format", () => {
     ].join("\n"),
   );
 });
+
+async function nextStatus(watch: AsyncIterator<HealthCheckResponse>): Promise<unknown> {
+  return (await watch.next()).value?.status;
+}
 
 async function firstOf<T>(items: AsyncIterable<T>): Promise<T[]> {
   for await (const item of items) return [item];
