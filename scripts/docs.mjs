@@ -2,7 +2,7 @@
 // documented. `npm run check` calls it. With --write, it regenerates the tables, the references and the links on names.
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join, posix, relative } from "node:path";
+import { dirname, extname, join, posix, relative } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { API_PAGE, apiSections, nameLinks } from "./api-page.mjs";
 import { commandReference } from "./command-reference.mjs";
@@ -41,6 +41,9 @@ const TABLES = {
   "examples/database/soft-delete.ts": listing,
   "examples/database/tenants.test.ts": listing,
   "examples/database/tenants.ts": listing,
+  "examples/other-languages/go/worker.go": listing,
+  "examples/other-languages/node.ts": listing,
+  "examples/other-languages/worker.py": listing,
 };
 /** The only pages that may link to the repository's code. The package leaves them out, so no other page may link to them. */
 const CODE_PAGES = ["docs/internals/architecture.md", "docs/internals/automatic-actions.md"];
@@ -76,7 +79,7 @@ async function namesToExplain() {
 }
 
 function listing(path) {
-  return `\`\`\`ts\n${read(path)}\`\`\``;
+  return `\`\`\`${extname(path).slice(1)}\n${read(path)}\`\`\``;
 }
 
 async function commands() {

@@ -9,7 +9,7 @@ import { join, sep } from "node:path";
 import { parseArgs } from "node:util";
 import { root } from "./simulator-bundle.mjs";
 
-export const VITEST_RUNS = { crash, faults, properties, scenarios };
+export const VITEST_RUNS = { crash, faults, "go-worker": goWorker, properties, scenarios };
 
 /**
  * The maximum number of runs per property in a round, as a multiple of that in `npm test`. The limit counts runs, not seconds,
@@ -55,6 +55,11 @@ async function faults(args) {
   if (process.platform === "linux" && spawnSync("cc", ["--version"]).status === 0) files.push(...DISK_FAULTS);
   else console.error("\n!!! SKIPPED: the disk fault tests need Linux and a C compiler (cc) !!!\n");
   return vitest(["--reporter=verbose", ...files], env);
+}
+
+/** Runs the manual's worker in Go through the faults that CI causes for the one in Python. */
+async function goWorker() {
+  return vitest(["test/e2e/other-languages.e2e.test.ts"], { EXAMPLE_GO: "go", EXAMPLE_PYTHON: "" });
 }
 
 /** Plays the transcripts, or rewrites their expected output. */

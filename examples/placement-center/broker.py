@@ -1,4 +1,7 @@
-"""The broker of broker.ts, with grpcio and DatabaseService. README.md says how to run it."""
+"""The broker of broker.ts, with grpcio and DatabaseService. README.md says how to run it.
+
+It follows a view. For a shorter worker that queries its rows, see docs/database/other-languages.md.
+"""
 
 import asyncio
 import itertools
@@ -48,7 +51,7 @@ class Rejected(Exception):
 
 
 class Connection:
-    """A channel to one node at a time."""
+    """A channel to one node at a time. Unlike round_robin, this allows a list of host names, and a token without TLS."""
 
     def __init__(self) -> None:
         self._endpoints = itertools.cycle(random.sample(ENDPOINTS, len(ENDPOINTS)))

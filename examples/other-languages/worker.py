@@ -1,0 +1,98 @@
+import json
+import math
+import os
+import signal
+import sys
+import threading
+import time
+import uuid
+from pathlib import Path
+
+import grpc
+import service_pb2 as pb
+from service_pb2_grpc import DatabaseServiceStub
+
+NAME = os.environ["WORKER"]
+KEY = json.dumps(NAME)
+FINAL = {grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED}
+SERVICE_CONFIG = {"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}
+
+
+def connect():
+    credentials = grpc.composite_channel_credentials(
+        grpc.ssl_channel_credentials(Path("ca.crt").read_bytes()),
+        grpc.access_token_call_credentials(os.environ["TOKEN"]),
+    )
+    options = {
+        "grpc.service_config": json.dumps(SERVICE_CONFIG),
+        "grpc.default_authority": os.environ["SERVER_NAME"],
+        "grpc.max_reconnect_backoff_ms": 1000,
+        "grpc.keepalive_time_ms": 1000,
+        "grpc.keepalive_timeout_ms": 2000,
+        "grpc.http2.ping_timeout_ms": 2000,
+        "grpc.http2.max_pings_without_data": 0,
+        "grpc.enable_http_proxy": 0,
+    }
+    return grpc.secure_channel("ipv4:" + os.environ["ENDPOINTS"], credentials, list(options.items()))
+
+
+def call(method, request, deadline=math.inf):
+    while True:
+        try:
+            return method(request, timeout=1.5, wait_for_ready=True)
+        except grpc.RpcError as error:
+            if error.code() in FINAL or time.monotonic() > deadline:
+                raise
+            print(f"retrying after {error.code().name}: {error.details()}", file=sys.stderr)
+            time.sleep(0.1)
+
+
+def accepted(response):
+    if response.rejection_text:
+        raise RuntimeError(f"rejected: {response.rejection_text}")
+    return response
+
+
+def now():
+    return time.monotonic(), time.time()
+
+
+def seconds_since(start):
+    # The monotonic clock stops while the machine is suspended, and the wall clock can be set back.
+    return max(current - earlier for current, earlier in zip(now(), start))
+
+
+def keep_renewing():
+    global assignment
+    renewal = pb.RenewDatabaseLeaseRequest(name="workers", lease=lease, rejection_as_text=True)
+    query = pb.DatabaseQueryRequest(name="shardsOf", input_text=KEY, as_text=True, rejection_as_text=True)
+    while True:
+        sent = now()
+        ttl = accepted(call(db.RenewLease, renewal)).ttl_ms / 1000
+        shards = json.loads(accepted(call(db.Query, query)).result_text)
+        assignment = (shards, sent, ttl)
+        time.sleep(max(0, ttl / 3 - seconds_since(sent)))
+
+
+db = DatabaseServiceStub(connect())
+join = pb.DatabaseCommandRequest(name="join", input_text=KEY, as_text=True, idempotency_key=str(uuid.uuid4()))
+epoch = int(json.loads(accepted(call(db.Command, join)).result_text)["v"])
+lease = pb.DatabaseLease(key_text=KEY, epoch=epoch)
+stop = threading.Event()
+signal.signal(signal.SIGTERM, lambda *_: stop.set())
+print(f"{NAME} has joined with epoch {epoch}", flush=True)
+
+assignment = ([], now(), 0)
+renewals = threading.Thread(target=keep_renewing, daemon=True)
+renewals.start()
+while renewals.is_alive() and not stop.is_set():
+    shards, sent, ttl = assignment
+    for shard in shards:
+        if seconds_since(sent) < 0.9 * ttl:
+            print(f"{NAME} serves shard {shard}", flush=True)  # your work
+        else:
+            print(f"{NAME} pauses shard {shard}", flush=True)
+    time.sleep(0.5)
+
+call(db.ReleaseLease, pb.ReleaseDatabaseLeaseRequest(name="workers", lease=lease), time.monotonic() + 10)
+sys.exit(0 if stop.is_set() else 1)
