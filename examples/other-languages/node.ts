@@ -51,6 +51,7 @@ const replica = await embedRaftNode({
     certFile: "node.crt",
     keyFile: "node.key",
     caFile: "ca.crt",
+    peerNames: ["cluster-node"],
     optionalClientCertificates: true, // a worker needs only its token
   },
   access: { tokensFile: "tokens.toml" },

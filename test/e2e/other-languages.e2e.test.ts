@@ -48,7 +48,7 @@ async function installNode(folder: string): Promise<{ ca: string; token: string 
   symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
   symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(folder, "node_modules/zod"));
   await compile(SOURCES, ["node"], folder);
-  const { cert, key, ca } = createAuthority("authority").issue("node", { dnsName: SERVER_NAME });
+  const { cert, key, ca } = createAuthority("authority").issue("cluster-node", { dnsName: SERVER_NAME });
   for (const [name, text] of Object.entries({ "node.crt": cert, "node.key": key, "ca.crt": ca }))
     writeFileSync(join(folder, name), text);
   const files = ["--out", join(folder, "worker.token"), "--append-to", join(folder, "tokens.toml")];
