@@ -21,7 +21,7 @@ import { ensureBuilt } from "./ensure-built.mjs";
 import { REPORT_FLAGS } from "./test-report.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "dc9594cefe7bd72e45f5155c36d9cbc64a0e2171";
+const LAST_RELEASE = "b94b51340cac475a29f9224157181f0c1bc39551";
 
 /** The tests of that commit that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
