@@ -26,7 +26,8 @@ const TEST_STEPS = {
     titles: ["when installed from a release archive", "when the leader is killed"],
   },
   rpc: { script: "test:cluster", paths: ["test/rpc/", "test/client/", "test/protocol/"] },
-  archive: { script: "test:e2e", paths: [ARCHIVE_TESTS] },
+  // An installation from git takes minutes, and the step e2e makes one.
+  archive: { script: "test:e2e", paths: [ARCHIVE_TESTS], titles: ["^(?!.*from git)"] },
   "test-newest": { script: "test", prepare: newestConnect },
   cluster: { script: "test:cluster", prepare: newestConnect },
   e2e: { script: "test:e2e", prepare: newestConnect },
