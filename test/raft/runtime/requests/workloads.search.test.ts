@@ -6,7 +6,7 @@ import { Random } from "../../../../src/testing/time/random.js";
 import { drawWorkload } from "./drawn-workloads.js";
 import { type Caller, type Ended, runWorkload, type Workload } from "./workloads.js";
 
-/** The seeds below this one run by default. None of them needs `withTimeForOneBatch`. */
+/** The seeds below this one run by default. None of them needs `withTimeForOneBurst`. */
 const DEFAULT_SEEDS = 80;
 const LONG_BATCH_SEED = 983_311_732;
 const FIRST = Number(process.env["WORKLOAD_FIRST"] ?? 0);
@@ -46,15 +46,25 @@ function failuresOf(calls: readonly Ended[]): number {
   return calls.length - countOf(calls, "applied");
 }
 
+/** Returns the cost of the commands that a caller can have waiting at once. A steady caller gathers them during a stall. */
+function burstMsOf(
+  { pattern, commandMs }: Caller,
+  { diskStall, roundTripMs = 0, flushMs = 0 }: Workload,
+): number {
+  if (pattern.kind === "burst") return pattern.calls * commandMs;
+  if (pattern.kind === "pool") return pattern.workers * commandMs;
+  return (pattern.perSecond * commandMs * (roundTripMs + flushMs + (diskStall?.forMs ?? 0))) / 1_000;
+}
+
 /**
- * Lets each caller spare at least a commit and the longest batch. The calls that the window has held back are committed together, and
- * after cheaper commands they form one long batch. See docs/reference/special-cases.md#commands-of-very-different-costs.
+ * Lets each caller spare at least a commit and the largest burst that can follow cheaper commands, as the manual advises in
+ * docs/reference/special-cases.md#commands-of-very-different-costs.
  */
-async function withTimeForOneBatch(seed: number, workload: Workload): Promise<Workload> {
-  const batchesMs: number[] = [];
-  await runWorkload({ ...drawWorkload(new Random(seed)), onBatch: (workMs) => batchesMs.push(workMs) });
+function withTimeForOneBurst(seed: number, workload: Workload): Workload {
   const { roundTripMs = 0, flushMs = 0 } = workload;
-  const spareMs = roundTripMs + flushMs + Math.max(...batchesMs);
+  const cheapestMs = Math.min(...workload.callers.map(({ commandMs }) => commandMs));
+  const costlier = workload.callers.filter(({ commandMs }) => commandMs > cheapestMs);
+  const spareMs = roundTripMs + flushMs + Math.max(...costlier.map((each) => burstMsOf(each, workload)));
   const callers = workload.callers.map((each, at) => ({
     ...each,
     deadlineMs: Math.max(each.deadlineMs, (slowestMsBySeed.get(seed)?.[at] ?? 0) + spareMs),
@@ -63,12 +73,11 @@ async function withTimeForOneBatch(seed: number, workload: Workload): Promise<Wo
 }
 
 test.each([...SEEDS, LONG_BATCH_SEED])(
-  "a workload with a third of its deadlines to spare, and one batch if its costs differ, loses no call: seed %i",
+  "a workload with a third of its deadlines to spare, and one burst if its costs differ, loses no call: seed %i",
   async (seed) => {
     const fitting = await drawFitting(seed, 1 / 3);
     const hasMixedCosts = new Set(fitting.callers.map(({ commandMs }) => commandMs)).size > 1;
-    const workload =
-      hasMixedCosts && seed >= DEFAULT_SEEDS ? await withTimeForOneBatch(seed, fitting) : fitting;
+    const workload = hasMixedCosts && seed >= DEFAULT_SEEDS ? withTimeForOneBurst(seed, fitting) : fitting;
     expect(failuresOf((await runWorkload(workload)).flat()), JSON.stringify(workload)).toBe(0);
   },
 );

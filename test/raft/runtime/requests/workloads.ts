@@ -51,8 +51,6 @@ export interface Workload {
   /** The program around the nodes computes for `turnMs` in each turn. */
   readonly busy?: (Period & { readonly turnMs: number }) | undefined;
   readonly callers: readonly Caller[];
-  /** Is told the total cost of the commands in each call of the leader's `apply`. */
-  readonly onBatch?: (workMs: number) => void;
 }
 
 export interface Ended {
@@ -219,7 +217,6 @@ function machineOf(clock: EventLoopClock, workload: Workload, leads: () => boole
       };
       if (!leads() || commands.length === 0) return finish();
       const workMs = commands.reduce((sum, { data }) => sum + costOf(data), 0);
-      workload.onBatch?.(workMs);
       if (kind !== "awaiting") clock.spend(workMs);
       const waitMs = callMs + (kind === "awaiting" ? workMs : 0);
       return waitMs > 0 ? delay(clock, waitMs).then(finish) : finish();
