@@ -25,6 +25,13 @@ type CallResponse =
   | { readonly callId: number; readonly response: unknown }
   | { readonly callId: number; readonly error: string };
 
+interface Launch {
+  /** A command that replaces itself with the process, as `unshare` does. */
+  readonly wrapper?: readonly string[];
+  /** Makes the process the leader of a new process group. */
+  readonly detached?: boolean;
+}
+
 const SETTINGS_VARIABLE = "RAFT_NODE_BENCH_NODE";
 const READY = "ready";
 
@@ -80,9 +87,12 @@ export class BenchProcess<Calls extends CallMap> {
   static async start<Calls extends CallMap>(
     run: string,
     settings: ProcessSettings,
+    { wrapper = [], detached = false }: Launch = {},
   ): Promise<BenchProcess<Calls>> {
     const program = `const { ${run} } = await import(${JSON.stringify(import.meta.url)}); await ${run}();`;
-    const child = spawn(process.execPath, ["--expose-gc", "--input-type=module", "--eval", program], {
+    const [file = "", ...args] = [...wrapper, process.execPath, "--expose-gc", "--input-type=module"];
+    const child = spawn(file, [...args, "--eval", program], {
+      detached,
       env: { ...process.env, [SETTINGS_VARIABLE]: JSON.stringify(settings) },
       stdio: ["ignore", "inherit", "inherit", "ipc"],
     });

@@ -5,6 +5,7 @@ import { core } from "./core.js";
 import { etcd } from "./etcd.js";
 import { etcdImport } from "./etcd-import.js";
 import { failover } from "./failover.js";
+import { faults } from "./faults.js";
 import { groups } from "./groups.js";
 import { imports } from "./imports.js";
 import { leases } from "./leases.js";
@@ -23,6 +24,7 @@ import { zones } from "./zones.js";
 
 // Entry points of the processes that benchmarks start from this bundle.
 export { runFailoverProcess } from "./failover/child.js";
+export { runFaultCase } from "./faults/child.js";
 export { runGroupHost } from "./groups/child.js";
 export { runTypedGroupHost } from "./groups/typed-child.js";
 export { runLeaseHolders } from "./leases/holders.js";
@@ -58,6 +60,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   groups,
   resize,
   failover,
+  faults,
   zones,
   transport,
   placement,

@@ -34,6 +34,8 @@ try {
     `const { main } = await import(${JSON.stringify(pathToFileURL(bundle).href)});` +
     "process.exitCode = await main(process.argv.slice(1));";
   const flags = ["--expose-gc", "--max-semi-space-size=256", "--input-type=module", "--eval", start, "--"];
+  // Ctrl-C also reaches the benchmark. This process must outlive it, to remove the bundle.
+  process.on("SIGINT", () => {});
   const { status } = spawnSync(process.execPath, [...flags, ...process.argv.slice(2)], { stdio: "inherit" });
   process.exitCode = status ?? 1;
 } finally {

@@ -6,19 +6,12 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Random } from "../../src/testing/time/random.js";
 import { type Caller, databaseCaller, storeCaller } from "../programs/jepsen/callers.js";
 import { Cluster } from "../programs/jepsen/cluster.js";
-import type { Links } from "../programs/jepsen/links.js";
 import type { Member } from "../programs/jepsen/member.js";
+import { cutOff, cutOutbound, holdDisk, openBalancer, type Scene } from "../programs/jepsen/scene.js";
 import { canFindOwners } from "../programs/jepsen/socket-owner.js";
 import { NO_SHIM } from "../raft/storage/power-cut.js";
-import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { MAIN } from "./support.js";
-
-interface Scene {
-  readonly links: Links;
-  readonly victim: Member;
-  readonly others: readonly Member[];
-}
 
 interface Fault {
   readonly role: "leader" | "follower";
@@ -33,19 +26,6 @@ const FAULTS: readonly (readonly [string, Fault])[] = [
   ["a node behind a balancer is cut off", { role: "follower", inject: cutOff, isBalanced: true }],
   ["the disk of a node behind a balancer hangs", { role: "follower", inject: holdDisk, isBalanced: true }],
 ];
-
-function holdDisk({ victim }: Scene): void {
-  victim.holdDisk();
-}
-
-function cutOutbound({ links, victim, others }: Scene): void {
-  for (const { id } of others) links.rule(victim.id, id, { kind: "cut" });
-}
-
-function cutOff(scene: Scene): void {
-  cutOutbound(scene);
-  for (const { id } of scene.others) scene.links.rule(id, scene.victim.id, { kind: "cut" });
-}
 
 async function startCluster(isDatabase: boolean): Promise<Cluster> {
   const cluster = new Cluster({ main: MAIN, isDatabase, dir: temporaryFolder(), random: new Random(1) });
@@ -68,13 +48,6 @@ async function chooseVictim(cluster: Cluster, role: Fault["role"]): Promise<Scen
     }, 60_000)
     .finally(() => client.close());
   return { links: cluster.links, victim, others: cluster.all.filter((member) => member !== victim) };
-}
-
-/** Returns the address of a balancer that sends new connections to the first of `backends`. */
-async function openBalancer(links: Links, backends: () => readonly Member[]): Promise<string> {
-  const [port = 0] = await freePorts(1);
-  await links.openBalancer(() => backends()[0]?.listenPort ?? 0, { host: "127.0.0.1", port });
-  return `127.0.0.1:${port}`;
 }
 
 /** Returns a check that writes and reads a key, and waits until each stream has delivered all keys so far, once and in order. */
@@ -110,7 +83,7 @@ describe.skipIf(!canFindOwners()).each([
     // Until the fault begins, the client can only reach the victim.
     for (const { id } of isBalanced ? cluster.all : others) links.rule("client", id, { kind: "reject" });
     const caller = await connect(
-      isBalanced ? [await openBalancer(links, () => backends)] : cluster.addresses,
+      isBalanced ? [await openBalancer(links, () => backends[0])] : cluster.addresses,
     );
     onTestFinished(() => caller.close());
     const expectProgress = progressCheck(caller);

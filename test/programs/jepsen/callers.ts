@@ -2,6 +2,7 @@
 
 import { z } from "zod";
 import { connectDatabase } from "../../../src/client/cluster/node.js";
+import type { RemoteDatabase } from "../../../src/client/database/remote-database.js";
 import { PlacementClient } from "../../../src/client/store/client.js";
 import { defineDatabase, table } from "../../../src/index.js";
 import { CLUSTER_ID } from "./cluster.js";
@@ -40,8 +41,14 @@ export async function storeCaller(endpoints: readonly string[]): Promise<Caller>
   };
 }
 
+export type Database = RemoteDatabase<typeof exposed>;
+
+export function connectToDatabase(endpoints: readonly string[]): Database {
+  return connectDatabase<typeof exposed>({ endpoints, clusterId: CLUSTER_ID });
+}
+
 export async function databaseCaller(endpoints: readonly string[]): Promise<Caller> {
-  const db = connectDatabase<typeof exposed>({ endpoints, clusterId: CLUSTER_ID });
+  const db = connectToDatabase(endpoints);
   const options = { deadlineMs: DEADLINE_MS };
   const view = await db.views.all(undefined, options);
   return {
@@ -52,7 +59,7 @@ export async function databaseCaller(endpoints: readonly string[]): Promise<Call
   };
 }
 
-async function* keysOf(
+export async function* keysOf(
   updates: AsyncIterable<{ readonly rows: readonly { readonly key: unknown }[] }>,
 ): AsyncGenerator<unknown> {
   for await (const { rows } of updates) yield* rows.map(({ key }) => key);

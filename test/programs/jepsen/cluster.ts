@@ -24,6 +24,10 @@ export interface ClusterOptions {
   readonly isDatabase: boolean;
   readonly dir: string;
   readonly random: Random;
+  /** Leaves out the lease reads and the early compaction, with which a search reaches more code. */
+  readonly usesDefaults?: boolean;
+  /** Limits the faults of each disk to this file or subfolder of the data folder. */
+  readonly faultyPath?: string | undefined;
 }
 
 export class Cluster {
@@ -117,16 +121,20 @@ export class Cluster {
     how: readonly string[],
   ): Member {
     const dir = join(this.#options.dir, `node-${place.id}`);
-    const args = [
-      ...words`--id ${place.id} --cluster-id ${CLUSTER_ID} --data ${dir}`,
-      ...words`--listen 127.0.0.1:${place.listenPort} --http 127.0.0.1:${place.httpPort}`,
-      ...words`--advertise ${place.address} --insecure-peers --lease-reads`,
+    const { main, isDatabase, usesDefaults = false, faultyPath } = this.#options;
+    const tuning = [
+      "--lease-reads",
       // Members with different settings must not look diverged.
       ...words`--compact-after-entries ${COMPACT_AFTER_ENTRIES + 10 * place.id}`,
       ...words`--compact-keep-entries ${COMPACT_KEEP_ENTRIES}`,
+    ];
+    const args = [
+      ...words`--id ${place.id} --cluster-id ${CLUSTER_ID} --data ${dir}`,
+      ...words`--listen 127.0.0.1:${place.listenPort} --http 127.0.0.1:${place.httpPort}`,
+      ...words`--advertise ${place.address} --insecure-peers`,
+      ...(usesDefaults ? [] : tuning),
       ...how,
     ];
-    const { main, isDatabase } = this.#options;
     const member = new Member({
       ...place,
       main,
@@ -135,6 +143,7 @@ export class Cluster {
       args,
       namesFile: this.names.file,
       shim: this.#shim,
+      faultyPath,
     });
     this.members.set(place.id, member);
     return member;

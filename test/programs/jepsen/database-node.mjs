@@ -88,7 +88,7 @@ const replica = await embedRaftNode({
   }),
   insecurePeers: flags["insecure-peers"],
   leaseReads: flags["lease-reads"],
-  compaction: {
+  compaction: flags["compact-after-entries"] && {
     afterEntries: Number(flags["compact-after-entries"]),
     keepEntries: Number(flags["compact-keep-entries"]),
   },

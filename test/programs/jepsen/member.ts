@@ -16,21 +16,29 @@ export interface MemberOptions {
   readonly args: readonly string[];
   readonly listenPort: number;
   readonly httpPort: number;
-  /** `host:port` of its proxy. */
+  /** The host of both ports. Default: the loopback. */
+  readonly host?: string;
+  /** `host:port` of its proxy, if it has one. */
   readonly address: string;
   readonly namesFile: string;
   /** The compiled disk-shim.c. Without it, the disk cannot hang. */
   readonly shim: string | undefined;
+  /** Limits the faults of the disk to this file or subfolder. */
+  readonly faultyPath?: string | undefined;
+  /** Returns a command that runs the node's command, as `nsenter` does. */
+  readonly wrapper?: () => readonly string[];
 }
 
 export type MemberState = "down" | "up" | "frozen";
 
 const STOP_MS = 15_000;
 const FILE_BLOCK_BYTES = 512;
+const SLOW_FLUSH_MS = 200;
 
 export class Member {
   readonly id: number;
   readonly address: string;
+  readonly host: string;
   readonly listenPort: number;
   readonly httpPort: number;
   state: MemberState = "down";
@@ -46,6 +54,7 @@ export class Member {
   constructor(options: MemberOptions) {
     this.id = options.id;
     this.address = options.address;
+    this.host = options.host ?? "127.0.0.1";
     this.listenPort = options.listenPort;
     this.httpPort = options.httpPort;
     this.#options = options;
@@ -59,6 +68,10 @@ export class Member {
     return `${this.#options.dir}.log`;
   }
 
+  get httpUrl(): string {
+    return `http://${this.host}:${this.httpPort}`;
+  }
+
   get #pipe(): string {
     return `${this.#options.dir}.pipe`;
   }
@@ -67,17 +80,21 @@ export class Member {
     return `${this.#options.dir}.hold`;
   }
 
+  get #slowFile(): string {
+    return `${this.#options.dir}.slow`;
+  }
+
   /** With `freeBytes`, no file may exceed the largest existing one by more than that many bytes, which simulates a nearly full disk. */
   start(freeBytes?: number): void {
     if (this.state !== "down") return;
-    const { dir, main, isDatabase, args, namesFile, shim } = this.#options;
+    const { dir, main, isDatabase, args, namesFile, shim, faultyPath = "", wrapper } = this.#options;
     mkdirSync(dir, { recursive: true });
     rmSync(this.#pipe, { force: true });
     execFileSync("mkfifo", [this.#pipe]);
     const folder = join(main, "../../../test/programs/jepsen");
     const guest = pathToFileURL(join(folder, "guest.mjs"));
     const script = isDatabase ? [join(folder, "database-node.mjs")] : [main, "start"];
-    const command = [process.execPath, `--import=${guest}`, ...script, ...args];
+    const command = [...(wrapper?.() ?? []), process.execPath, `--import=${guest}`, ...script, ...args];
     // SIGXFSZ is ignored, so the limit causes a write error like a full disk instead of killing the process.
     const limited = [
       "sh",
@@ -87,11 +104,16 @@ export class Member {
       ...command,
     ];
     const [program = "", ...rest] = freeBytes === undefined ? command : limited;
+    const diskFaults = {
+      SHIM_HOLD: this.#holdFile,
+      SHIM_ARM: this.#slowFile,
+      SHIM_SLOW_MS: `${SLOW_FLUSH_MS}`,
+    };
     this.#process = new TestProcess(program, rest, {
       logFile: this.logFile,
       ipc: true,
       env: {
-        ...(shim !== undefined && shimEnvironment(shim, dir, { SHIM_HOLD: this.#holdFile })),
+        ...(shim !== undefined && shimEnvironment(shim, join(dir, faultyPath), diskFaults)),
         JEPSEN_NAMES: namesFile,
         JEPSEN_PIPE: this.#pipe,
         UV_THREADPOOL_SIZE: String(POOL_THREADS),
@@ -139,12 +161,17 @@ export class Member {
     writeFileSync(this.#holdFile, "");
   }
 
-  releaseDisk(): void {
-    rmSync(this.#holdFile, { force: true });
+  /** Delays every flush in the node's folder until `releaseDisk`. */
+  slowDisk(): void {
+    writeFileSync(this.#slowFile, "");
   }
 
-  async isReady(): Promise<boolean> {
-    const response = await fetch(`http://127.0.0.1:${this.httpPort}/readyz`);
+  releaseDisk(): void {
+    for (const file of [this.#holdFile, this.#slowFile]) rmSync(file, { force: true });
+  }
+
+  async isReady(signal: AbortSignal | null = null): Promise<boolean> {
+    const response = await fetch(`${this.httpUrl}/readyz`, { signal });
     await response.text();
     return response.ok;
   }

@@ -30,7 +30,8 @@ export function canFindOwners(): boolean {
  * A read per connection on the proxies' thread would stall every link, and each timeout would cause another connection.
  */
 export class SocketOwners {
-  readonly #reader = new Worker(READER, { eval: true });
+  // With an inherited `--input-type`, the script would be taken for a module.
+  readonly #reader = new Worker(READER, { eval: true, execArgv: [] });
   readonly #tables = [TABLE];
   #lastRead: Promise<unknown> = Promise.resolve();
   #nextRead: Promise<ReadonlyMap<string, string>> | undefined;
