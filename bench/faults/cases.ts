@@ -2,6 +2,7 @@
 
 import { cutOff, cutOutbound, holdDisk, type Scene } from "../../test/programs/jepsen/scene.js";
 import { type Figures, LATE_SECONDS } from "./figures.js";
+import type { Load } from "./load.js";
 import { onLoopback } from "./loopback.js";
 import { FULL_PACKETS, randomPackets } from "./network.js";
 import { inNamespaces, powerOff, powerOn } from "./routed.js";
@@ -35,6 +36,12 @@ function backWithin(calls: number, streams: number): Figures {
 
 function freeze({ victim }: Scene): void {
   victim.freeze();
+}
+
+/** Callers notice nothing until the node has buffered 8 MiB of changes for the file. */
+async function holdStateFile(scene: Scene, load: Load): Promise<void> {
+  holdDisk(scene);
+  await load.fill(36, 250_000);
 }
 
 function slowDown({ links, victim, others }: Scene): void {
@@ -79,7 +86,7 @@ export const CASES: readonly Case[] = [
     name: "state-hangs",
     fault: "only the leader's state file hangs",
     aims: backWithin(9, 15),
-    bed: onLoopback({ seconds: 17, faultyPath: STATE_FILE, inject: holdDisk }),
+    bed: onLoopback({ seconds: 17, faultyPath: STATE_FILE, inject: holdStateFile }),
   },
   {
     name: "slow",

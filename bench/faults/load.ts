@@ -6,8 +6,9 @@ import { nowSeconds, type Span } from "./figures.js";
 import { PATIENT, waitFor } from "./waiting.js";
 
 const CALLS_PER_SECOND = 5;
-/** Every fifth value fills whole packets. */
-const VALUE_LENGTHS = [20, 20, 20, 20, 3_000];
+const SHORT_VALUE = 20;
+/** Every fifth value is this long, so that it fills whole packets. */
+const LONG_VALUE = 3_000;
 
 type Kind = "write" | "read" | "serializable read";
 
@@ -33,18 +34,17 @@ export class Load {
   async start(): Promise<void> {
     void this.#follow("the view", keysOf(await this.db.views.all(undefined, PATIENT)));
     void this.#follow("the feed", keysOf(this.db.changes()));
-    this.#repeat("write", CALLS_PER_SECOND, () => this.write());
+    this.#repeat("write", CALLS_PER_SECOND, () =>
+      this.#write(this.#writes % 5 === 0 ? LONG_VALUE : SHORT_VALUE),
+    );
     this.addReads(CALLS_PER_SECOND);
     await this.recovered();
   }
 
-  /** Writes a new row, and returns its key. */
-  async write(length = VALUE_LENGTHS[this.#writes % VALUE_LENGTHS.length] ?? 0): Promise<string> {
-    this.#writes += 1;
-    const [key, began] = [`row/${this.#writes}`, nowSeconds()];
-    await this.db.commands.write({ key, value: randomBytes(length).toString("base64").slice(0, length) });
-    this.acknowledged.set(key, began);
-    this.#newestKey = key;
+  /** Writes large rows one after another, beside the measured calls. Returns the last key. */
+  async fill(rows: number, valueLength: number): Promise<string> {
+    let key = "";
+    for (let n = 0; n < rows; n += 1) key = await this.#write(valueLength, PATIENT);
     return key;
   }
 
@@ -103,6 +103,17 @@ export class Load {
       this.#inFlight.add(ended);
     };
     this.#timers.push(setInterval(call, 1_000 / perSecond));
+  }
+
+  /** Writes a new row, and returns its key. */
+  async #write(length: number, options?: typeof PATIENT): Promise<string> {
+    this.#writes += 1;
+    const [key, began] = [`row/${this.#writes}`, nowSeconds()];
+    const value = randomBytes(length).toString("base64").slice(0, length);
+    await this.db.commands.write({ key, value }, options);
+    this.acknowledged.set(key, began);
+    this.#newestKey = key;
+    return key;
   }
 
   async #read(): Promise<void> {

@@ -21,7 +21,7 @@ interface LoopbackFault {
   readonly balanced?: "connections" | "requests";
   /** The part of the data folder that a fault of the disk affects. The empty path is all of it. */
   readonly faultyPath?: string;
-  readonly inject: (scene: Scene, load: Load) => void;
+  readonly inject: (scene: Scene, load: Load) => void | Promise<void>;
 }
 
 export function onLoopback(fault: LoopbackFault): Bed {
@@ -64,9 +64,9 @@ async function run(
   }
 
   return await observe(all, endpoints, async (load) => {
-    inject({ links, victim, others }, load);
+    const injected = inject({ links, victim, others }, load);
     if (balanced !== undefined) backends.startBalancing();
-    await sleepSeconds(seconds);
+    await Promise.all([injected, sleepSeconds(seconds)]);
     victim.resume();
     victim.releaseDisk();
     for (const from of all) for (const to of all) links.allow(from.id, to.id);

@@ -23,8 +23,7 @@ export async function catchUpOverThinLink({
 }: RoutedScene): Promise<Figures> {
   await powerOff(network, behind);
   const bytesBefore = await network.bytesTo(current.id);
-  let lastKey = "";
-  for (let n = 0; n < MISSED_WRITES; n += 1) lastKey = await load.write(VALUE_LENGTH);
+  const lastKey = await load.fill(MISSED_WRITES, VALUE_LENGTH);
 
   load.addReads(READS_PER_SECOND);
   await network.plugIn(behind.id);
