@@ -85,12 +85,10 @@ export class Network {
     return ["nsenter", ...nsenterFlags(pidOf(this.#holders.get(host)))];
   }
 
-  /** Drops the matching packets to and from one host, or between all hosts. */
+  /** Drops the matching packets on their way to one host, or to any. */
   async drop(match: string, host?: number): Promise<void> {
-    const directions = host === undefined ? [""] : [`-i host${host}`, `-o host${host}`];
-    await this.#onRouter(
-      ...directions.map((direction) => `iptables -w -A FORWARD ${direction} ${match} -j DROP`),
-    );
+    const destination = host === undefined ? "" : `-o host${host}`;
+    await this.#onRouter(`iptables -w -A FORWARD ${destination} ${match} -j DROP`);
   }
 
   async stopDropping(): Promise<void> {
