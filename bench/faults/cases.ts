@@ -18,7 +18,8 @@ export interface Case {
   readonly bed: Bed;
 }
 
-const STATE_FILE = "state/machine.mdb";
+/** The shim knows a file by the name under which it was opened, and a new state file is renamed after that. */
+const STATE_FOLDER = "state";
 const SLOW_LINK = { kind: "slow", delayMs: 100, jitterMs: 0 } as const;
 
 const UNINTERRUPTED: Figures = {
@@ -41,7 +42,7 @@ function freeze({ victim }: Scene): void {
 /** Callers notice nothing until the node has buffered 8 MiB of changes for the file. */
 async function holdStateFile(scene: Scene, load: Load): Promise<void> {
   holdDisk(scene);
-  await load.fill(36, 250_000);
+  await load.fill(40, 250_000);
 }
 
 function slowDown({ links, victim, others }: Scene): void {
@@ -86,7 +87,7 @@ export const CASES: readonly Case[] = [
     name: "state-hangs",
     fault: "only the leader's state file hangs",
     aims: backWithin(9, 15),
-    bed: onLoopback({ seconds: 17, faultyPath: STATE_FILE, inject: holdStateFile }),
+    bed: onLoopback({ seconds: 17, faultyPath: STATE_FOLDER, inject: holdStateFile }),
   },
   {
     name: "slow",

@@ -26,7 +26,7 @@ export interface ClusterOptions {
   readonly random: Random;
   /** Leaves out the lease reads and the early compaction, with which a search reaches more code. */
   readonly usesDefaults?: boolean;
-  /** Limits the faults of each disk to this file or subfolder of the data folder. */
+  /** Limits the faults of each disk to this subfolder of the data folder. */
   readonly faultyPath?: string | undefined;
 }
 

@@ -23,7 +23,7 @@ export interface MemberOptions {
   readonly namesFile: string;
   /** The compiled disk-shim.c. Without it, the disk cannot hang. */
   readonly shim: string | undefined;
-  /** Limits the faults of the disk to this file or subfolder. */
+  /** Limits the faults of the disk to this subfolder. */
   readonly faultyPath?: string | undefined;
   /** Returns a command that runs the node's command, as `nsenter` does. */
   readonly wrapper?: () => readonly string[];
