@@ -13,7 +13,7 @@ export interface RpcLimits {
   readonly pingIntervalMs: number;
   /**
    * A session that then receives nothing for this long is closed. Sessions for large requests and snapshots allow for the data in
-   * flight. Default 1,500.
+   * flight. A session that has just carried much data adds its round trip, up to five seconds. Default 1,500.
    */
   readonly pingTimeoutMs: number;
   /**

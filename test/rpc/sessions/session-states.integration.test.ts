@@ -289,6 +289,39 @@ describe("a ready session", () => {
     expect(session.state).toBe("ready");
   });
 
+  it.each([
+    { roundTripMs: 0, isIdleAfterwards: false, allowanceMs: 0 },
+    { roundTripMs: 3_000, isIdleAfterwards: false, allowanceMs: 3_000 },
+    { roundTripMs: 8_000, isIdleAfterwards: false, allowanceMs: 5_000 },
+    { roundTripMs: 3_000, isIdleAfterwards: true, allowanceMs: 0 },
+  ])(
+    "waits $allowanceMs ms longer for a PING after a download with a round trip of $roundTripMs ms (idle afterwards: $isIdleAfterwards)",
+    async ({ roundTripMs, isIdleAfterwards, allowanceMs }) => {
+      const { wire, clock, session, stream } = await open();
+      const connection = stream.here.session ?? expect.fail();
+      // PINGs are acknowledged in order, so this also waits for that of the session.
+      const roundTrip = () => new Promise((resolve) => connection.ping(resolve));
+      stream.there.respond({ ":status": 200 });
+      stream.there.end(Buffer.alloc(300_000));
+      await once(stream.here.resume(), "end");
+      wire.freeze();
+      for (let ms = 0; ms < LIMITS.pingIntervalMs + roundTripMs; ms += LIMITS.pingIntervalMs / 2) {
+        session.notifyResponseByteRead(stream.here);
+        await clock.advance(LIMITS.pingIntervalMs / 2);
+      }
+      wire.thaw();
+      await roundTrip();
+      session.notifyResponseByteRead(stream.here);
+      if (isIdleAfterwards) await clock.advance(LIMITS.pingIntervalMs).then(roundTrip);
+
+      wire.freeze();
+      await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs + allowanceMs - 1);
+      expect(session.state).toBe("ready");
+      await clock.advance(1);
+      expect(session.state).toBe("backingOff");
+    },
+  );
+
   it("increases its backoff from a freezing peer until a call gets a response", async () => {
     const { wire, clock, session, request, stream } = await open();
     let { here } = stream;
