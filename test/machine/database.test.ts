@@ -254,6 +254,23 @@ test.each<[string, StandardSchema<string, unknown>]>([
   ],
   ["a check inside a lazy schema", z.lazy(() => z.string().superRefine(async (text) => JSON.parse(text)))],
   ["a check of a compiled schema", z.compile(z.string().superRefine(async (text) => JSON.parse(text)))],
+  [
+    "a dropped option of a union",
+    z.preprocess(
+      (text: string) => [text, text],
+      z.tuple([z.union([z.string().refine(parseLater), z.string()]), z.string().refine(parseLater)]),
+    ),
+  ],
+  [
+    "the first of two throwing fields",
+    z.preprocess(
+      (text: string) => ({ first: text, second: text }),
+      z.object({
+        first: z.string().refine(parseLater),
+        second: z.string().transform((text) => JSON.parse(text)),
+      }),
+    ),
+  ],
   ["a codec", z.codec(z.string(), z.unknown(), { decode: parseLater, encode: String })],
   [
     "a refinement deep inside an object",

@@ -17,6 +17,7 @@ import { MAX_MESSAGE_LENGTH } from "../errors.js";
 import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";
 import type { Issue, StandardSchema, Validate, Validation } from "./standard-schema.js";
 import { isZodSchema, zodValidator } from "./zod-validator.js";
+import { guardZod3, isZod3Schema } from "./zod3-guard.js";
 
 /** A protobuf message schema, or a schema of a Standard Schema library such as zod or valibot. */
 export type InputSchema = DescMessage | StandardSchema;
@@ -116,6 +117,7 @@ function protobufCodec(command: string, schema: DescMessage): InputCodec {
 }
 
 function standardCodec(command: string, schema: StandardSchema): InputCodec {
+  if (isZod3Schema(schema)) guardZod3(schema);
   const validate: Validate = isZodSchema(schema)
     ? zodValidator(schema)
     : (value) => schema["~standard"].validate(value);

@@ -20,18 +20,21 @@ interface Definition extends Record<string, unknown> {
   transform?: (value: unknown, payload: Payload) => unknown;
 }
 
+type Run = (payload: Payload, context: Context) => Payload | Promise<Payload>;
+
 interface Part {
   readonly _zod: {
     readonly def: Definition;
     readonly innerType?: unknown;
     readonly check?: (payload: Payload) => unknown;
+    readonly run?: Run;
     /** The names of its classes. */
     readonly traits?: ReadonlySet<string>;
   };
 }
 
 interface ZodSchema extends StandardSchema {
-  readonly _zod: Part["_zod"] & { run(payload: Payload, context: Context): Payload | Promise<Payload> };
+  readonly _zod: Part["_zod"] & { run: Run };
   clone(): ZodSchema;
 }
 
@@ -39,8 +42,10 @@ interface ZodSchema extends StandardSchema {
 const MAX_DEPTH = 24;
 const MAX_PARTS = 10_000;
 
-/** Several schemas may share a check. */
-const guardedChecks = new WeakSet<object>();
+/** Several schemas may share a part. */
+const guardedParts = new WeakSet<object>();
+/** The innermost guarded run on the call stack. */
+let currentRun: { readonly context: Context; hasReturned: boolean } | undefined;
 
 export function isZodSchema(schema: StandardSchema): schema is ZodSchema {
   return isPart(schema) && typeof Reflect.get(schema._zod, "run") === "function";
@@ -66,7 +71,11 @@ function singleRunValidator(schema: ZodSchema): Validate | undefined {
   const { parts, isComplete } = partsOf(schema);
   // The standard method is several times faster, because only a synchronous run uses zod's compiled code.
   if (isComplete && !parts.some(mayReturnPromise)) return undefined;
-  for (const part of parts.filter(mayReturnPromise)) guardCheck(part);
+  for (const part of parts.filter(({ _zod }) => !guardedParts.has(_zod))) {
+    guardedParts.add(part._zod);
+    if (mayReturnPromise(part)) guardCheck(part);
+    guardRun(part);
+  }
   // A wrapper may share its definition with the schema that it wraps.
   const transforms = [...new Set(parts.filter(isMiniTransform).map(({ _zod }) => _zod.def))];
   const report = reporterOf(schema);
@@ -83,13 +92,40 @@ function singleRunValidator(schema: ZodSchema): Validate | undefined {
  */
 function guardCheck({ _zod: internals }: Part): void {
   const { check } = internals;
-  if (typeof check !== "function" || guardedChecks.has(internals)) return;
-  guardedChecks.add(internals);
+  if (typeof check !== "function") return;
   Reflect.set(internals, "check", (...args: unknown[]): unknown => {
     const result: unknown = Reflect.apply(check, internals, args);
     if (result instanceof Promise) result.catch(() => {});
     return result;
   });
+}
+
+/**
+ * A union drops the promises of its options once one matches. An object or an array that throws drops promises that it has derived
+ * from those of its parts. These are out of reach, so the part's own promise then stays pending instead of rejecting.
+ */
+function guardRun({ _zod: internals }: Part): void {
+  const { run } = internals;
+  if (typeof run !== "function") return;
+  const guarded: Run = (payload, context) => {
+    const parent = currentRun;
+    currentRun = { context, hasReturned: false };
+    try {
+      const result = run.call(internals, payload, context);
+      currentRun.hasReturned = true;
+      if (!(result instanceof Promise)) return result;
+      const isDropped = (): boolean => parent?.context === context && !parent.hasReturned;
+      const promise = result.catch((error) =>
+        isDropped() ? new Promise<never>(() => {}) : Promise.reject(error),
+      );
+      promise.catch(() => {});
+      return promise;
+    } finally {
+      currentRun = parent;
+    }
+  };
+  // zod's compiler finds the uncompiled function through a property of `run`.
+  Reflect.set(internals, "run", Object.assign(guarded, run));
 }
 
 /** Only the public methods give issues their messages. A second parse could have another result, so the reporter parses nothing. */
