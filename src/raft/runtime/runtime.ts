@@ -360,6 +360,12 @@ export class Runtime implements NodeContext {
     this.wake();
   }
 
+  /** Ends the core's attempt at a transfer for which no call waits, so that the leader accepts proposals again. */
+  abortTransfer(to: NodeId): void {
+    if (this.requests.transfers.inProgress || this.coreStatus().leadTransferee !== to) return;
+    this.#node.transferLeader(this.options.id);
+  }
+
   interruptSleep(): void {
     this.sleep?.interrupt();
   }

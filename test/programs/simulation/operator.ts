@@ -218,9 +218,18 @@ export class Operator {
 
   #submit(leader: Host, change: MembershipChange, force: boolean): void {
     const words = change.map((step) => `${step.type} ${step.id}`).join(", ");
+    const resigns = change.some(
+      ({ type, id }) => id === leader.id && (type === "remove" || type === "demote"),
+    );
+    const handOver = resigns && this.random.chance(0.5);
     this.#changing += 1;
-    this.#run(leader, words, async (node) => {
-      const membership = await node.changeMembership(change, { deadlineMs: CHANGE_MS, force });
+    this.#run(leader, handOver ? `${words}, with handOver` : words, async (node) => {
+      const { voters } = node.membership;
+      const membership = await node.changeMembership(change, { deadlineMs: CHANGE_MS, force, handOver });
+      // The manual asks only in these cases to keep the old leader running until another node leads.
+      const isNeeded =
+        resigns && (force || !handOver || !voters.some((id) => membership.voters.includes(id)));
+      if (!isNeeded) this.#switchOffRemoved(change);
       for (const { type } of change) tookEffect(type);
       if (change.length > 1) tookEffect("joint change");
       const missing = change.find((step) => !hasHappened(step, membership));
@@ -231,6 +240,15 @@ export class Operator {
     this.world.scheduler.after(2 * CHANGE_MS, undefined, () => {
       this.#changing -= 1;
     });
+  }
+
+  #switchOffRemoved(change: MembershipChange): void {
+    for (const host of this.world.hosts()) {
+      // A machine with many groups keeps running for the others.
+      if (host.replica !== undefined || host.state === "lost") continue;
+      if (change.some(({ type, id }) => type === "remove" && id === host.id))
+        host.retire("its removal has succeeded");
+    }
   }
 
   #run(

@@ -30,6 +30,7 @@ export function createRequests(
     settings,
     appliedIndex: () => stateMachine.appliedIndex,
     committedIndex: () => context.commit,
+    membershipIndex: () => peers.membership.index,
     maxCommandBytes: () => {
       const { maxProposalBytes } = settings.limits;
       const { maxCommandBytes = maxProposalBytes } = transport();

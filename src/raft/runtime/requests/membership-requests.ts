@@ -24,6 +24,7 @@ export interface MembershipRequestContext extends TransferContext, Pick<NodeCont
   readonly peers: TransferContext["peers"] & Pick<Peers, "predatesReturn">;
   readonly requests: Pick<Requests, "confChanges" | "reads" | "transfers">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "limits" | "randomInt">;
+  abortTransfer(to: NodeId): void;
   addressProblem(address: string): string | undefined;
   hasAppliedInTerm(): boolean;
   /** @throws RaftNodeError unless this node is running and is the leader */
@@ -111,7 +112,7 @@ function checkChange(
   return membership;
 }
 
-/** @throws RaftNodeError `notLeader` if leadership has moved to another of these voters */
+/** @throws RaftNodeError `notLeader` if leadership has moved, `proposalDropped` if it has not and this node must not leave as leader */
 async function transferBeforeRemoval(
   context: MembershipRequestContext,
   voters: ReadonlySet<NodeId>,
@@ -125,14 +126,33 @@ async function transferBeforeRemoval(
     ({ id }) => voters.has(id) && isVoter(peers.membership, id) && peers.isActive(id),
   );
   const successor = mostUpToDate({ progress: candidates, firstIndex }, self, peers);
-  if (successor === undefined) return;
-  try {
-    const deadlineMs = Math.min(options.deadlineMs, settings.electionTimeoutMs);
-    await transferLeadership(context, successor, { ...plainOptions(options), deadlineMs });
-  } catch (error) {
-    logger.warn({ error }, "leadership was not transferred before this node leaves the group");
+  if (successor !== undefined) {
+    try {
+      const deadlineMs = Math.min(options.deadlineMs, settings.electionTimeoutMs);
+      await transferLeadership(context, successor, { ...plainOptions(options), deadlineMs });
+    } catch (error) {
+      // The proposal fails in the same way, and its error says that nothing was changed.
+      if (error instanceof RaftNodeError && ["aborted", "invalidArgument"].includes(error.code)) return;
+      logger.warn({ error }, "leadership was not transferred before this node leaves the group");
+      context.abortTransfer(successor);
+    }
   }
   if (!context.isLeader) throw notLeader(context.leaderId);
+  if (options.force !== true) requireOldMajority(peers.membership.voters, voters);
+}
+
+/**
+ * A leader that removes itself may be switched off before another node knows the commit. The others then still need a majority of
+ * the old voters for an election. If no old voter stays, none could have taken over, so a retry would never succeed.
+ */
+function requireOldMajority(before: readonly NodeId[], after: ReadonlySet<NodeId>): void {
+  const staying = before.filter((id) => after.has(id));
+  if (staying.length === 0 || 2 * staying.length > before.length) return;
+  throw new RaftNodeError(
+    "proposalDropped",
+    `leadership was not transferred to a voter that stays (${staying.join(", ")}), and the group could be left ` +
+      "without a leader; nothing was changed; retry when that voter responds and has caught up",
+  );
 }
 
 /**

@@ -16,6 +16,8 @@ export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex
   readonly settings: NodeSettings;
   /** The size of the largest command that can be sent to all members. */
   readonly maxCommandBytes: () => number;
+  /** The index of the last membership change that this node has applied. */
+  readonly membershipIndex: () => LogIndex;
   /** See `StateMachine.checkProposal`. */
   readonly checkProposal?: (command: Uint8Array) => void;
   /** See `StateMachine.evaluate`. */
@@ -56,7 +58,7 @@ export class Requests {
       retryMs: electionTimeoutMs,
     });
     // Retry shortly after the core aborts the transfer.
-    this.transfers = new Transfers(context, electionTimeoutMs + 2 * tickIntervalMs);
+    this.transfers = new Transfers(context, electionTimeoutMs + 2 * tickIntervalMs, options.membershipIndex);
     this.leaderWaits = new LeaderWaits(context);
   }
 

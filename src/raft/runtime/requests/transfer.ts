@@ -25,6 +25,8 @@ export class Transfers {
     private readonly context: NodeContext,
     /** The retry interval. The core aborts a transfer after an election timeout. */
     private readonly retryMs: number,
+    /** The index of the last membership change that this node has applied. */
+    private readonly membershipIndex: () => LogIndex,
   ) {}
 
   get inProgress(): boolean {
@@ -81,6 +83,8 @@ export class Transfers {
     const { progress, firstIndex } = node.status();
     const target = progress?.find(({ id }) => id === transfer.to);
     if (target !== undefined && !canTakeOver(target, firstIndex)) return;
+    // A node does not campaign before it has applied its promotion, nor between the commit of another change and applying it.
+    if (target !== undefined && target.committedIndex < this.membershipIndex()) return;
     transfer.askedMs = nowMs;
     node.transferLeader(transfer.to);
   }

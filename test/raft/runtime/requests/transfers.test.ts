@@ -2,7 +2,11 @@
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import type { MembershipStep } from "../../../../src/raft/runtime/membership/membership-change.js";
+import type {
+  MembershipOptions,
+  MembershipStep,
+} from "../../../../src/raft/runtime/membership/membership-change.js";
+import { Random } from "../../../../src/testing/time/random.js";
 import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../../../support/node-harness.js";
 import { refusalOf, resultOf, settledGroup } from "../support.js";
 
@@ -255,6 +259,103 @@ test("a leader that cannot hand over removes itself after an election timeout", 
   const { voters } = await resultOf(group, leader.node.removeNode(leader.id, { handOver: true }));
   expect(voters).not.toContain(leader.id);
   expect(leader.warnings).toContain("leadership was not transferred before this node leaves the group");
+  await group.stop();
+});
+
+/** Lets a single node add a learner, and returns as soon as the promotion has succeeded. */
+async function justPromoted(latencyMs = () => 0): Promise<Group> {
+  const group = await Group.led([1n]);
+  group.network.latencyMs = latencyMs;
+  await group.add(2n);
+  await resultOf(group, group.node(1n).addLearner(2n, addressOf(2n)));
+  await group.clock.advance(5 * TICK_MS);
+  let isPromoted = false;
+  void group
+    .node(1n)
+    .promote(2n)
+    .then(() => (isPromoted = true));
+  for (let ms = 0; !isPromoted && ms < ELECTION_MS; ms++) await group.clock.advance(1);
+  expect(isPromoted).toBe(true);
+  return group;
+}
+
+test("the first transfer after a promotion succeeds, although messages overtake each other", async () => {
+  for (let seed = 1; seed <= 20; seed++) {
+    const random = new Random(seed);
+    const group = await justPromoted(() => random.between(0, 20));
+    const refusal = await refusalOf(group, group.node(1n).removeNode(1n, { handOver: true }));
+    expect([refusal.code, refusal.leaderHint], `seed ${seed}`).toEqual(["notLeader", 2n]);
+    await resultOf(group, group.node(2n).removeNode(1n, { handOver: true }));
+    group.crash(1n);
+    expect(await group.propose(2n, "x"), `seed ${seed}`).toMatch(/^x@/);
+    await group.stop();
+  }
+});
+
+test.each<readonly [string, readonly bigint[], "remove" | "demote", number]>([
+  ["one of two voters is removed", [1n, 2n], "remove", 1],
+  ["one of two voters is demoted", [1n, 2n], "demote", 1],
+  ["two of three voters are removed", IDS, "remove", 2],
+  ["two of four voters are removed", [...IDS, 4n], "remove", 2],
+])("a leader that cannot hand over stays if %s", async (_, ids, type, count) => {
+  const group = await Group.led(ids);
+  await group.clock.advance(3 * TICK_MS);
+  const { id, node } = await group.elect();
+  const steps = [id, ...ids.filter((other) => other !== id)].slice(0, count).map((id) => ({ type, id }));
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
+  const refusal = await refusalOf(group, node.changeMembership(steps, { handOver: true }));
+  expect(refusal).toMatchObject({ code: "proposalDropped", outcome: "notApplied" });
+  expect(await group.propose(id, "x")).toMatch(/^x@/);
+  expect(node.membership.voters).toEqual(ids);
+  group.network.heal();
+  expect((await refusalOf(group, node.changeMembership(steps, { handOver: true }))).code).toBe("notLeader");
+  await group.stop();
+});
+
+test.each<readonly [string, MembershipOptions, readonly MembershipStep[]]>([
+  ["with force", { handOver: true, force: true }, []],
+  ["without handOver", {}, []],
+  [
+    "if no old voter stays",
+    { handOver: true },
+    [
+      { type: "remove", id: 2n },
+      { type: "promote", id: 3n },
+    ],
+  ],
+])("one of two voters removes itself as leader %s", async (_, options, further) => {
+  const group = await justPromoted();
+  await group.add(3n);
+  await resultOf(group, group.node(1n).addLearner(3n, addressOf(3n)));
+  if (further.length > 0) await group.clock.advance(5 * TICK_MS);
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
+  const change = group.node(1n).changeMembership([{ type: "remove", id: 1n }, ...further], options);
+  expect((await resultOf(group, change)).voters).not.toContain(1n);
+  await group.stop();
+});
+
+test("a leader stays if the only old voter that would stay is down", async () => {
+  const { group, leader, follower, other } = await settledGroup();
+  for (const id of [4n, 5n]) {
+    await group.add(id);
+    await resultOf(group, leader.node.addLearner(id, addressOf(id)));
+  }
+  group.crash(other.id);
+  await group.clock.advance(2 * ELECTION_MS);
+  const members = [other.id, 4n, 5n].map((id) => ({ id, address: addressOf(id) }));
+  const refusal = await refusalOf(group, leader.node.changeMembershipTo(members, { handOver: true }));
+  expect(refusal).toMatchObject({ code: "proposalDropped", outcome: "notApplied" });
+  expect(follower.node.membership.voters).toEqual(IDS);
+  await group.stop();
+});
+
+test.each<readonly [string, MembershipOptions]>([
+  ["aborted", { signal: AbortSignal.abort() }],
+  ["invalidArgument", { deadlineMs: 0 }],
+])("the removal of one of two voters still reports %s", async (code, options) => {
+  const group = await justPromoted();
+  const refusal = await refusalOf(group, group.node(1n).removeNode(1n, { ...options, handOver: true }));
+  expect(refusal).toMatchObject({ code, outcome: "notApplied" });
   await group.stop();
 });
 
