@@ -149,7 +149,7 @@ function requireChecked(operation: HostOperation<bigint>, state: ClusterState): 
   const who = other === unseen ? `node ${unseen} does` : `nodes ${unseen} and ${other} do`;
   throw refused(
     `all known groups are changed, but there may be more, since ${who} not respond`,
-    remedy("needNode", other),
+    remedy("needNode", other, operation.type === "replace"),
   );
 }
 

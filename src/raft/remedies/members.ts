@@ -5,6 +5,7 @@ import {
   type Id,
   NEW_NODE,
   option,
+  type Phrase,
   RETRY,
   type RemedyEntry,
   type RemedyOption,
@@ -15,8 +16,8 @@ import {
 } from "./steps.js";
 
 /** Replaces a node that must not, or cannot, run again. */
-export function replacing(condition: string, id: Id): RemedyOption {
-  return option`${condition}${NEW_NODE}, then run ${run("member", "replace", id, "--with", "NEW-ID=HOST:PORT")}`;
+export function replacing(condition: string, id: Id, newNode: Phrase = NEW_NODE): RemedyOption {
+  return option`${condition}${newNode}, then run ${run("member", "replace", id, "--with", "NEW-ID=HOST:PORT")}`;
 }
 
 export const MEMBER_REMEDIES = {

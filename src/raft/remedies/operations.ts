@@ -1,7 +1,17 @@
 // The remedies for operations on whole processes that are refused.
 
 import { replacing } from "./members.js";
-import { type Id, NEW_NODE, option, RETRY, type RemedyEntry, run, start, WAIT } from "./steps.js";
+import {
+  ANOTHER_NEW_NODE,
+  type Id,
+  NEW_NODE,
+  option,
+  RETRY,
+  type RemedyEntry,
+  run,
+  start,
+  WAIT,
+} from "./steps.js";
 
 export interface SpareNodes {
   /** Nodes that could take replicas if they ran. */
@@ -35,9 +45,9 @@ export const OPERATION_REMEDIES = {
   needNode: {
     when: "an operation needs a node that does not respond",
     see: "library/groups.md#add-drain-and-remove-nodes",
-    options: (id: Id = "ID") => [
+    options: (id: Id = "ID", namesNewNode = false) => [
       option`${start([id])}, and ${RETRY}`,
-      replacing("if it is permanently lost, ", id),
+      replacing("if it is permanently lost, ", id, namesNewNode ? ANOTHER_NEW_NODE : NEW_NODE),
     ],
   },
   nameScope: {

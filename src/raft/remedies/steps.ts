@@ -35,7 +35,7 @@ export interface RemedyEntry {
   readonly options: (...args: never[]) => readonly RemedyOption[];
 }
 
-interface Phrase {
+export interface Phrase {
   readonly text: string;
   readonly step: Step;
 }
@@ -44,6 +44,8 @@ export const NEW_NODE: Phrase = {
   text: "start a new node (--join) with an id that was never used and an empty data folder",
   step: { action: "startNew" },
 };
+/** For the refusal of a command that already names a new node, which is needed there. */
+export const ANOTHER_NEW_NODE: Phrase = { ...NEW_NODE, text: NEW_NODE.text.replace("a new", "another new") };
 export const CHECK_AGAIN: Phrase = { text: "check again", step: { action: "wait" } };
 export const WAIT: Phrase = { text: "wait", step: { action: "wait" } };
 export const RETRY: Phrase = { text: "repeat this command", step: { action: "retry" } };

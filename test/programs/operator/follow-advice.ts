@@ -68,6 +68,7 @@ export class AdviceFollower {
       if (option === undefined) return;
       if (attempt === MAX_WAITS)
         throw new Violation(`the refusal's advice leads back to it: ${result.error?.message}`);
+      this.#reserveNewNodeOf(args, option);
       await this.#follow(option, () => new AdviceFollower(this.operator).heal());
       // The advice may have replaced a node that the command names.
       const isStillMeant =
@@ -150,8 +151,16 @@ export class AdviceFollower {
     const { status, error } = await this.operator.run(args);
     const option = status === 0 || depth > 1 ? undefined : this.#choose(error?.remedy, false);
     if (option === undefined || error?.remedy?.name === "diagnose") return status === 0;
+    this.#reserveNewNodeOf(args, option);
     const isFollowed = await this.#follow(option, undefined, depth + 1);
     return isFollowed && option.steps.some(({ action }) => action === "retry") && this.#run(args, depth + 1);
+  }
+
+  /** Advice to start another new node rules out the one that the refused command names. */
+  #reserveNewNodeOf(args: readonly string[], { advice }: RemedyOption): void {
+    const known = this.#newNodes.get(advice);
+    if (advice.includes("another new node") && args.includes(`${known?.id}=${known?.address}`))
+      this.#newNodes.delete(advice);
   }
 
   /** Runs `recover` in the folder of each node, and confirms its plan. */

@@ -36,8 +36,14 @@ test.each(SEEDS)(
   },
 );
 
-test("a node catches up although all other members of its sleeping group were replaced while it was down", async () => {
-  const replay = new TestProcess(process.execPath, [PROGRAM, "operator", "--seed=796746862"]);
+test.each([
+  [
+    "a node catches up although all other members of its sleeping group were replaced while it was down",
+    796746862,
+  ],
+  ["the advice replaces two lost nodes although a new node has the address of one", 536173802],
+])("%s", async (_, seed) => {
+  const replay = new TestProcess(process.execPath, [PROGRAM, "operator", `--seed=${seed}`]);
   onTestFinished(() => replay.kill());
   const [, outcome] = await replay.says(/^seed \d+: (\w+),/m, TIMEOUT_MS);
   expect(outcome, replay.stdout).toBe("ok");
