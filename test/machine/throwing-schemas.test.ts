@@ -68,7 +68,7 @@ const valibot = (field: v.GenericSchema): Shapes => ({
   nested: v.record(v.string(), v.array(v.lazy(() => v.object({ a: v.optional(field) })))),
 });
 
-const arkType = (field: type.Any<string>): Shapes => ({
+const arkType = (field: type.Any): Shapes => ({
   object: type({ a: field, b: field }),
   array: field.array(),
   tuple: type([field, field]),
