@@ -463,19 +463,31 @@ describe("a node without a leader", () => {
     return stream;
   }
 
-  test("ends watches with `server stopped`, because clients give up on `no leader`", async () => {
-    const { node, leaderId } = await start();
-    const stream = await watching(node);
-    leaderId.mockReturnValue(undefined);
-    const event = stream.next();
-    const ended = expect(event).rejects.toMatchObject({
-      rawMessage: "etcdserver: server stopped",
-      code: Code.Unavailable,
-    });
-    for (let marks = 0; marks < 2; marks += 1) await node.clock.advance(PROGRESS_MS);
-    await ended;
-    expect(await node.left()).toEqual(NOTHING);
-  });
+  // etcd's clients give up on `no leader`, so only those that have asked for it get it.
+  test.each([
+    { hasleader: "false", timeoutMs: 300, fromMs: 10_000, toMs: 20_000, says: "server stopped" },
+    { hasleader: "false", timeoutMs: 1_000, fromMs: 10_000, toMs: 20_000, says: "server stopped" },
+    { hasleader: "false", timeoutMs: 10_000, fromMs: 30_000, toMs: 60_000, says: "server stopped" },
+    { hasleader: "true", timeoutMs: 1_000, fromMs: 2_000, toMs: 3_000, says: "no leader" },
+    { hasleader: "true", timeoutMs: 5_000, fromMs: 10_000, toMs: 15_000, says: "no leader" },
+  ])(
+    "ends a stream with $says after $fromMs to $toMs ms, if an election timeout is $timeoutMs ms",
+    async ({ hasleader, timeoutMs, fromMs, toMs, says }) => {
+      const { node, leaderId } = await start(timeoutMs);
+      const stream = await watching(node, { hasleader });
+      const pass = async (ms: number): Promise<void> => {
+        for (let passed = 0; passed < ms; passed += 1_000) await node.clock.advance(1_000);
+      };
+      leaderId.mockReturnValue(undefined);
+      await pass(fromMs);
+      expect(await stream.settled()).toEqual([]);
+      const failure = { rawMessage: `etcdserver: ${says}`, code: Code.Unavailable };
+      const ended = expect(stream.next()).rejects.toMatchObject(failure);
+      await pass(toMs - fromMs);
+      await ended;
+      expect(await node.left()).toEqual(NOTHING);
+    },
+  );
 
   test.each([300, 1_500])("fails hasleader streams after three election timeouts of %i ms", async (ms) => {
     const { node, leaderId } = await start(ms);
