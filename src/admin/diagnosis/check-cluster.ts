@@ -70,6 +70,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
   const presence = presenceOfMembers(results, members);
   const hasMajority = isMajorityInPlace(votersOf(membership), presence);
   const replicas = responses.map(({ metrics }) => metrics);
+  const stuck = replicas.filter((replica) => replica.stuck !== undefined).map(({ id }) => id);
   const copies = checkCopiedVoter(responses);
   return [
     ok("identity", CLUSTER, `${first.metrics.clusterId}, ${countOf(members.length, "member")}`),
@@ -84,7 +85,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkMembership(responses, members),
     ...checkUnlistedVoters(responses, members, hasMajority),
     ...(copies.length > 0 ? [] : checkWaiting(responses, hasMajority)),
-    ...checkQuorum(votersOf(membership), presence, refusalOfVoter(failures, members, presence)),
+    ...checkQuorum(votersOf(membership), presence, stuck, refusalOfVoter(failures, members, presence)),
     ...checkLeader(responses, voters),
     ...checkImpairments(responses),
     ...checkStuckNodes(replicas),

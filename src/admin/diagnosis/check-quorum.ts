@@ -8,8 +8,16 @@ import { allVoters, countVoters, type Voters } from "./majority.js";
 const MANY_VOTERS = 7;
 const CLUSTER = "cluster";
 
-/** @param refusal the advice for a voter that runs, but could not be asked. It must be neither started nor given up. */
-export function checkQuorum(voters: Voters, presence: Presence, refusal?: Remedy): Finding[] {
+/**
+ * @param stuck the nodes that make no progress. They lower the margin, but have their data, so they never make a majority count as lost.
+ * @param refusal the advice for a voter that runs, but could not be asked. It must be neither started nor given up.
+ */
+export function checkQuorum(
+  voters: Voters,
+  presence: Presence,
+  stuck: readonly bigint[],
+  refusal?: Remedy,
+): Finding[] {
   const { total, available, needed, spare, note } = countVoters(voters, presence.running);
   if (total === 0)
     return [problem("quorum", CLUSTER, "these nodes belong to no cluster yet", remedy("join"))];
@@ -20,14 +28,22 @@ export function checkQuorum(voters: Voters, presence: Presence, refusal?: Remedy
   if (spare < 0) return [problem("quorum", CLUSTER, says, refusal ?? remedyForMajority(presence))];
   const isJoint = voters.votersOutgoing.length > 0;
   const addVoter = remedy(presence.usesAddresses ? "listMoreNodes" : "addVoter");
+  const { length: stuckVoters } = allVoters(voters).filter((id) => stuck.includes(id));
+  const margin = countVoters(
+    voters,
+    presence.running.filter((id) => !stuck.includes(id)),
+  ).spare;
+  const counts =
+    stuckVoters === 0 ? says : `${says}, but ${stuckVoters} ${stuckVoters === 1 ? "is" : "are"} stuck`;
+  const otherwise = isJoint ? remedy("awaitMembership") : addVoter;
   const findings = [
-    spare > 0
-      ? ok("quorum", CLUSTER, `${says}; ${spare} more may fail`)
+    margin > 0
+      ? ok("quorum", CLUSTER, `${counts}; ${margin} more may fail`)
       : warning(
           "quorum",
           CLUSTER,
-          `${total === 1 ? `there is only one voter${note}` : says}: the next failure stops all writes`,
-          refusal ?? remedyForSilent(voters, presence) ?? (isJoint ? remedy("awaitMembership") : addVoter),
+          `${total === 1 ? `there is only one voter${note}` : counts}: the next failure stops all writes`,
+          refusal ?? remedyForSilent(voters, presence) ?? (spare > 0 ? remedy("repairVoters") : otherwise),
         ),
   ];
   // The number of voters is about to change.

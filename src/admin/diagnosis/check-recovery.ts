@@ -93,11 +93,13 @@ export function checkQuorums(
   });
 }
 
-/** Returns the voters that could acknowledge a write now. One that is cut off, or waits for a snapshot, runs but cannot. */
+/** Returns the voters that a write can rely on. One that is cut off, is stuck or waits for a snapshot runs, but does not count. */
 function readyVoters({ up, leaderId, reports }: GroupView): readonly bigint[] {
   const receivers = reports.find(({ processId }) => processId === leaderId)?.snapshotReceivers ?? [];
-  const cutOff = reports.filter((report) => leaderId !== 0n && report.leaderId === 0n);
-  return up.filter((id) => !receivers.includes(id) && cutOff.every(({ processId }) => processId !== id));
+  const unfit = reports.filter(
+    (each) => each.stuck !== undefined || (leaderId !== 0n && each.leaderId === 0n),
+  );
+  return up.filter((id) => !receivers.includes(id) && unfit.every(({ processId }) => processId !== id));
 }
 
 function countsOf(group: GroupView): string {

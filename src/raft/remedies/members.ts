@@ -42,7 +42,7 @@ export const MEMBER_REMEDIES = {
     ],
   },
   repairVoters: {
-    when: "replicas do not run or lag, and the next failure stops their group",
+    when: "replicas do not run, lag or are stuck, and the next failure stops their group",
     options: () => [option`follow the advice for these replicas, and ${CHECK_AGAIN} before you stop a node`],
   },
   addVoter: {

@@ -17,6 +17,7 @@ import {
   GroupReportSchema,
   GroupState,
   NodeIdentitySchema,
+  ProcessReportSchema,
   Role,
   StateAgreementSchema,
 } from "../../../src/gen/service_pb.js";
@@ -135,6 +136,34 @@ describe("nodes with addresses", () => {
     expect(advice).toContain("from node 1, run `placement-center recover FOLDER --lost 2,3,7 ");
   });
 });
+
+test.each<[number, readonly bigint[], string, RegExp]>([
+  [5, [2n], "ok", /^(5 of 5 .*, but 1 is stuck; 1 more may fail|every group)/],
+  [5, [2n, 3n], "warning", /^(5 of 5 .*, but 2 are stuck|3 of 5 .*): the next failure stops all writes/],
+  [3, [2n], "warning", /the next failure stops all writes/],
+  [3, [2n, 3n], "warning", /the next failure stops all writes/],
+  [3, [1n, 2n, 3n], "warning", /the next failure stops all writes/],
+])(
+  "of %i voters, the stuck ones %s lower the margin, but are not given up",
+  (count, stuck, severity, says) => {
+    const voters = [1n, 2n, 3n, 4n, 5n].slice(0, count);
+    const factsOf = (id: bigint) => (stuck.includes(id) ? { stuck: "why" } : {});
+    const nodes = voters.map((id) =>
+      response(id, { membership: { members: members(voters) }, ...factsOf(id) }),
+    );
+    const processes = nodes.map(({ metrics }) => create(ProcessReportSchema, { id: metrics.id, metrics }));
+    const state = GroupState.RUNNING;
+    const reports = voters.map((processId) =>
+      create(GroupReportSchema, { processId, state, leaderId: 1n, voters, ...factsOf(processId) }),
+    );
+    for (const findings of [checkCluster(nodes), checkQuorums({ processes }, viewsOf(reports))]) {
+      const quorum = findings.filter(({ check }) => check === "quorum");
+      expect(quorum).toMatchObject([{ severity, says: expect.stringMatching(says) }]);
+      if (severity !== "ok") expect(quorum[0]?.advice).toContain("follow the advice for these replicas");
+      expect(findings.map(({ advice }) => advice).join()).not.toMatch(/recover|remove|replace/);
+    }
+  },
+);
 
 describe("a joint membership needs a majority of each half", () => {
   const [voters, votersOutgoing] = [

@@ -101,7 +101,10 @@ describe("doctor with many groups", () => {
     [
       "names a stuck node once for all its groups",
       { member: (_, node) => (node === 2n ? { stuck: "why" } : {}) },
-      ["problem stuck groups 1, 2, 3 and 27 more: node 2 is stuck: why"],
+      [
+        "problem stuck groups 1, 2, 3 and 27 more: node 2 is stuck: why",
+        "warning quorum groups 1, 2, 3 and 27 more: 2 of 3 voters are ready, 2 are needed: the next failure stops all writes",
+      ],
     ],
     [
       "merges a thousand failures with the same cause, ignoring folder names",
