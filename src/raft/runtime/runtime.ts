@@ -594,7 +594,7 @@ export class Runtime implements NodeContext {
   #checkHealth(): void {
     const isBehind = this.#health.check();
     if (isBehind && !this.isLeader) this.requests.proposals.giveUpAfter(this.#node.raft.log.persisted);
-    if (this.isMember && !this.isAsleep) this.progress.check();
+    if (this.isMember && !this.isAsleep) this.progress.check(this.#health.gapMs);
     else this.progress.reset();
   }
 }

@@ -20,10 +20,9 @@ export interface PendingWrite {
 }
 
 export class DiskLag {
-  #checkedMs = Number.NEGATIVE_INFINITY;
   #resumedMs = Number.NEGATIVE_INFINITY;
-  /** The last time at which the disk was behind, and the end of the log at that time. */
-  #behindMs = Number.NEGATIVE_INFINITY;
+  /** The time since the disk was last behind, and the end of the log at that time. */
+  #sinceBehindMs = Number.POSITIVE_INFINITY;
   #behindIndex: LogIndex = 0n;
 
   constructor(
@@ -33,22 +32,20 @@ export class DiskLag {
 
   /** Whether the disk was behind recently, and no later write has completed in time. */
   get isLagging(): boolean {
-    return this.#checkedMs - this.#behindMs < REMEMBER_MS && this.log.persisted <= this.#behindIndex;
+    return this.#sinceBehindMs < REMEMBER_MS && this.log.persisted <= this.#behindIndex;
   }
 
   /** Must be called on every tick. Returns whether a write is in flight that a majority completed much sooner. */
-  check(writes: readonly PendingWrite[], nowMs: number): boolean {
-    if (nowMs - this.#checkedMs > PAUSE_TICKS * this.settings.tickIntervalMs) this.#resumedMs = nowMs;
-    this.#checkedMs = nowMs;
+  check(writes: readonly PendingWrite[], nowMs: number, gapMs: number): boolean {
+    if (gapMs > PAUSE_TICKS * this.settings.tickIntervalMs) this.#resumedMs = nowMs;
     const isBehind = writes.some(
       ({ startedMs, committedMs }) =>
         committedMs !== undefined &&
         nowMs - Math.max(startedMs, this.#resumedMs) >= this.#limitMs(committedMs - startedMs),
     );
-    if (!isBehind) return false;
-    this.#behindMs = nowMs;
-    this.#behindIndex = this.log.lastIndex();
-    return true;
+    this.#sinceBehindMs = isBehind ? 0 : this.#sinceBehindMs + gapMs;
+    if (isBehind) this.#behindIndex = this.log.lastIndex();
+    return isBehind;
   }
 
   /** An election takes two flushes. If the other disks are too slow for that to succeed reliably, only a hang is worth the risk. */

@@ -47,6 +47,8 @@ export interface HealthParts {
 export class Health {
   readonly appends: SlownessMonitor;
   readonly applies: SlownessMonitor;
+  /** The time between the last two checks. A long one was a pause of this process. */
+  gapMs = 0;
   readonly #diskLag: DiskLag;
   #impairment: Impairment | undefined;
   #isSlow = false;
@@ -104,6 +106,8 @@ export class Health {
     if (isLate && this.parts.isWaitingForThread()) this.#starvedMs = nowMs;
     if (write !== undefined) this.appends.running(write.startedMs, nowMs);
     if (applyStartedMs !== undefined) this.applies.running(applyStartedMs, nowMs);
+    this.gapMs = nowMs - this.#checkedMs;
+    this.#checkedMs = nowMs;
     const logWrite: Operation | undefined = write && {
       hangsAs: "logWriteHangs",
       progressMs: write.startedMs,
@@ -111,7 +115,7 @@ export class Health {
     };
     const operations = [this.parts.applying(), logWrite, this.parts.snapshotting()];
     this.#update(this.#findHang(operations, nowMs) ?? this.#stateProblem);
-    const isBehind = this.#diskLag.check(writes, nowMs);
+    const isBehind = this.#diskLag.check(writes, nowMs, this.gapMs);
     if (this.#impairment !== undefined) automaticTransfer.consider(this.#impairment.kind);
     if (isBehind) automaticTransfer.consider("diskLags");
     return isBehind;
@@ -152,9 +156,8 @@ export class Health {
   #findHang(operations: readonly (Operation | undefined)[], nowMs: number): ImpairmentKind | undefined {
     const { limits, tickIntervalMs } = this.context.settings;
     const { hangTimeoutMs } = limits;
-    const wasPaused = nowMs - this.#checkedMs >= Math.max(DECLINE_SHARE * hangTimeoutMs, 2 * tickIntervalMs);
+    const wasPaused = this.gapMs >= Math.max(DECLINE_SHARE * hangTimeoutMs, 2 * tickIntervalMs);
     if (wasPaused && this.#impairment === undefined) this.#resumedMs = nowMs;
-    this.#checkedMs = nowMs;
     this.#isSlow = false;
     for (const operation of operations) {
       if (operation === undefined) continue;

@@ -55,7 +55,6 @@ export class ProgressMonitor {
   #confirmedMs = Number.NEGATIVE_INFINITY;
   #notifiedMs = Number.NEGATIVE_INFINITY;
   // What the last tick has seen.
-  #checkedMs = Number.NEGATIVE_INFINITY;
   #confirmations = 0;
   #applied: LogIndex = 0n;
   #termWithLeader: Term = 0n;
@@ -96,17 +95,16 @@ export class ProgressMonitor {
     this.#stuckWithLeaderForMs = 0;
   }
 
-  /** Must be called on every tick. */
-  check(): void {
+  /** Must be called on every tick. @param gapMs see `Health.gapMs` */
+  check(gapMs: number): void {
     const { clock, settings, applied, leaderId, term } = this.context;
     const { reads } = this.parts;
     const nowMs = clock.nowMs();
     // Any longer gap was a pause of this process.
-    const elapsedMs = Math.min(nowMs - this.#checkedMs, settings.tickIntervalMs);
+    const elapsedMs = Math.min(gapMs, settings.tickIntervalMs);
     this.#unconfirmedForMs = reads.awaitsConfirmation ? this.#confirmationWaitMs + elapsedMs : 0;
-    this.#unappliedForMs = this.#isApplyingStalled() ? this.#unappliedForMs + elapsedMs : 0;
+    this.#unappliedForMs = this.#isApplyingStalled(nowMs - gapMs) ? this.#unappliedForMs + elapsedMs : 0;
     if (reads.confirmations !== this.#confirmations) this.#confirmedMs = nowMs;
-    this.#checkedMs = nowMs;
     this.#confirmations = reads.confirmations;
     this.#applied = applied;
     if (leaderId !== undefined) this.#termWithLeader = term;
@@ -126,7 +124,7 @@ export class ProgressMonitor {
   }
 
   /** A stall counts before a read arrives, so that a replica with few reads is judged as soon as one with many. */
-  #isApplyingStalled(): boolean {
+  #isApplyingStalled(lastTickMs: number): boolean {
     const { applied, applyLag, leaderId } = this.context;
     const { log, reads } = this.parts;
     const needed = maxOf(reads.confirmedIndex, log.committed);
@@ -135,7 +133,7 @@ export class ProgressMonitor {
     // Missing entries cannot arrive during an election.
     if (operation === undefined) return leaderId !== undefined || applied < log.committed;
     // A command that no member has finished is slow everywhere, so no other node would serve better.
-    return operation.progressMs <= this.#checkedMs && applyLag.furthestApplied > applied;
+    return operation.progressMs <= lastTickMs && applyLag.furthestApplied > applied;
   }
 
   #readIfDue(nowMs: number): void {
