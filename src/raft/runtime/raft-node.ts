@@ -224,7 +224,7 @@ export class RaftNode implements AsyncDisposable {
    * is slow or impaired, knows that it reaches no majority, or is about to stop.
    */
   hasFreeSpace(id: NodeId): boolean {
-    return this.#runtime.peers.hasFreeSpace(id);
+    return this.#runtime.peers.mayLead(id);
   }
 
   /** @internal Like `hasFreeSpace`, but also false while the member lags. */

@@ -27,7 +27,7 @@ export interface MessageGateOptions {
   readonly id: NodeId;
   readonly peers: Pick<
     Peers,
-    "applied" | "recordContact" | "recordResponse" | "membership" | "refuse" | "spaceReported"
+    "applied" | "recordContact" | "recordResponse" | "membership" | "refuse" | "recordEligibility"
   >;
   /** Run first, to check that the sender and the receiver are the replicas that each expects. */
   readonly guards: readonly { accepts(message: Message): boolean }[];
@@ -106,8 +106,8 @@ export class MessageGate {
     if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);
     if (msgType === MessageType.MsgHeartbeatResponse || msgType === MessageType.MsgAppendResponse)
       peers.recordResponse(from);
-    const hasSpace = acceptsLeadership(message);
-    if (hasSpace !== undefined) peers.spaceReported(from, hasSpace, readBacklog(message));
+    const isEligible = acceptsLeadership(message);
+    if (isEligible !== undefined) peers.recordEligibility(from, isEligible, readBacklog(message));
     const applied = readApplied(message);
     if (applied > (peers.applied ?? 0n)) peers.applied = applied;
     if (message.snapshot !== undefined && !isComplete(message.snapshot)) {

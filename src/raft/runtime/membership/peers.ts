@@ -116,14 +116,14 @@ export class Peers {
     this.#lastResponseMs.set(id, contactMs);
   }
 
-  spaceReported(id: NodeId, hasSpace: boolean, backlog?: bigint): void {
-    if (hasSpace) this.#declining?.delete(id);
+  recordEligibility(id: NodeId, acceptsLeadership: boolean, backlog?: bigint): void {
+    if (acceptsLeadership) this.#declining?.delete(id);
     else if (isMember(this.#membership, id))
       this.#declining = (this.#declining ?? new Map()).set(id, backlog);
   }
 
   /** False if the peer has reported to this leader that it should not lead, for any reason but lag. */
-  hasFreeSpace(id: NodeId): boolean {
+  mayLead(id: NodeId): boolean {
     return this.backlogOf(id) < Number.POSITIVE_INFINITY;
   }
 

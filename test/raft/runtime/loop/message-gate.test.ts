@@ -35,7 +35,7 @@ function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}
       membership,
       refuse: (id) => refusedSenders.push(id),
       applied: undefined,
-      spaceReported: (_, hasSpace) => spaceReported.push(hasSpace),
+      recordEligibility: (_, accepts) => eligibility.push(accepts),
     },
     guards: [],
     reads: { forfeitLease: () => {} },
@@ -48,7 +48,7 @@ function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}
 const gate = gateWith();
 const refusedSenders: bigint[] = [];
 const contacts: bigint[] = [];
-const spaceReported: boolean[] = [];
+const eligibility: boolean[] = [];
 
 /** Returns a follower in term 5 whose log ends at 10. */
 const core = (): RawNode => new TestNode(1n, { voters: [1n, 2n], logTerms: Array(10).fill(5n) }).node;
@@ -130,11 +130,11 @@ test("a message counts as contact unless it was forwarded", () => {
   expect(isContact(MessageType.MsgReadIndex, 0n)).toBe(false);
 });
 
-test("only append and heartbeat responses report the sender's free space", () => {
+test("only append and heartbeat responses report whether the sender accepts leadership", () => {
   const reported = (type: MessageType, priority: bigint) => {
-    spaceReported.length = 0;
+    eligibility.length = 0;
     gate.accepts(newMessage(type, 1n, { from: 2n, term: 5n, priority }));
-    return [...spaceReported];
+    return [...eligibility];
   };
   for (const type of TYPES) {
     const isResponse = type === MessageType.MsgAppendResponse || type === MessageType.MsgHeartbeatResponse;

@@ -168,23 +168,23 @@ test("reports from a node before it joins or rejoins are ignored", () => {
   const hear = () => {
     for (const id of [3n, 9n]) {
       peers.recordContact(id);
-      peers.spaceReported(id, false);
+      peers.recordEligibility(id, false);
     }
   };
-  const known = (id: bigint) => ({ id, isActive: peers.isActive(id), hasFreeSpace: peers.hasFreeSpace(id) });
+  const known = (id: bigint) => ({ id, isActive: peers.isActive(id), mayLead: peers.mayLead(id) });
   hear();
-  expect(known(3n)).toEqual({ id: 3n, isActive: true, hasFreeSpace: false });
+  expect(known(3n)).toEqual({ id: 3n, isActive: true, mayLead: false });
   peers.adopt(named([1n, 2n], 2n));
   hear();
   peers.adopt(named([1n, 2n, 3n, 9n], 3n));
   expect([known(3n), known(9n)]).toEqual([
-    { id: 3n, isActive: false, hasFreeSpace: true },
-    { id: 9n, isActive: false, hasFreeSpace: true },
+    { id: 3n, isActive: false, mayLead: true },
+    { id: 9n, isActive: false, mayLead: true },
   ]);
   hear();
   expect([known(3n), known(9n)]).toEqual([
-    { id: 3n, isActive: true, hasFreeSpace: false },
-    { id: 9n, isActive: true, hasFreeSpace: false },
+    { id: 3n, isActive: true, mayLead: false },
+    { id: 9n, isActive: true, mayLead: false },
   ]);
   peers.close();
 });
