@@ -22,7 +22,7 @@ import { Wakeup } from "../../util/wakeup.js";
 import { runInTurns } from "../../util/work.js";
 import { DEFAULT_WATCH_PROGRESS_INTERVAL_MS } from "../config.js";
 import { etcdSpan } from "../kv/commands/kv-etcd-range.js";
-import { detectIsolation, withReservation } from "../kv/history/kv-watch.js";
+import { withReservation } from "../kv/history/kv-watch.js";
 import { WatchCursor, type WatchCursorOptions } from "../kv/history/watch-cursor.js";
 import { WatchQueue } from "../kv/history/watch-queue.js";
 import type { KeySpan } from "../kv/kv-key-range.js";
@@ -32,13 +32,13 @@ import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
 import { EventResponses } from "./etcd-watch-events.js";
 
-/** A watch ends if two checks in a row find no leader or an impaired node, so that its client moves to another node. */
-const ISOLATION_CHECK_MS = 10_000;
 /** etcd has the same delay. Some clients start listening only after the response to the creation, and miss events that arrive with it. */
 const CATCH_UP_DELAY_MS = 100;
 const MAX_WATCHES_PER_STREAM = 10_000;
 /** A stream that requires a leader ends after this many election timeouts without one, as in etcd. */
 const MAX_LEADERLESS_CHECKS = 3;
+/** Any other stream lasts at least this long without a leader. */
+const MIN_LEADERLESS_MS = 10_000;
 /** Clients treat a missing `prev_kv` as an error, so the limit is generous. */
 const MAX_PREVIOUS_BYTES = 64 * 1024 * 1024;
 /** The id in responses that concern the whole stream. */
@@ -93,8 +93,6 @@ interface OpenWatch {
   readonly responses: EventResponses;
   /** The first revision that the watch delivers. */
   readonly from: bigint;
-  /** The number of progress marks since the last response. */
-  marks: number;
 }
 
 const NO_RESPONSES: readonly WatchResponse[] = [];
@@ -105,14 +103,12 @@ class WatchStream {
   /** The watches that wait for CATCH_UP_DELAY_MS. */
   readonly #delayed = new Map<OpenWatch, Cancel>();
   readonly #wakeup = new Wakeup();
-  /** A long progress interval is divided into several marks, because isolation is checked at marks. */
-  readonly #marksPerNotification: number;
-  readonly #markIntervalMs: number;
   /** The response to the last request. The next request is read when it has been sent. */
   #reply: { readonly response: WatchResponse; readonly sent: () => void } | undefined;
   #header: ResponseHeader | undefined;
   #nextId = 0n;
   #isProgressDue = false;
+  #stopChecks: Cancel | undefined;
   #failure: unknown;
   #hasRequestEnded = false;
   #isOver = false;
@@ -122,16 +118,13 @@ class WatchStream {
     private readonly memory: ResponseMemory,
     private readonly signal: AbortSignal,
   ) {
-    const { machine, watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = parts;
-    this.#queue = new WatchQueue(machine.history.scheduler, () => this.#wakeup.wake());
-    this.#marksPerNotification = Math.ceil(watchProgressIntervalMs / ISOLATION_CHECK_MS);
-    this.#markIntervalMs = watchProgressIntervalMs / this.#marksPerNotification;
+    this.#queue = new WatchQueue(parts.machine.history.scheduler, () => this.#wakeup.wake());
   }
 
-  /** @param needsLeader whether the stream ends while the node has no leader */
+  /** @param needsLeader whether the client has asked for the error "no leader" */
   async *respond(requests: AsyncIterable<WatchRequest>, needsLeader: boolean): AsyncGenerator<WatchResponse> {
     // A new stream is not refused at once: the watches of a leader that has died resume here during the election.
-    const stopChecks = needsLeader ? this.#checkForLeader() : undefined;
+    this.#stopChecks = this.#checkForLeader(needsLeader);
     this.signal.addEventListener("abort", this.#end, { once: true });
     void this.#take(requests);
     try {
@@ -159,22 +152,19 @@ class WatchStream {
     } finally {
       this.#end();
       this.#reply?.sent();
-      stopChecks?.();
       this.signal.removeEventListener("abort", this.#end);
     }
   }
 
-  /** A node that is not a member reports that instead. */
-  get #isLeaderless(): boolean {
-    const { leaderId, isMember } = this.parts.node;
-    return isMember && leaderId === undefined;
-  }
-
-  #checkForLeader(): Cancel {
+  #checkForLeader(needsLeader: boolean): Cancel {
+    const { clock, node } = this.parts;
+    const maxChecks = 1 + Math.max(MAX_LEADERLESS_CHECKS, MIN_LEADERLESS_MS / node.electionTimeoutMs);
     let leaderless = 0;
-    return this.parts.clock.every(this.parts.node.electionTimeoutMs, () => {
-      leaderless = this.#isLeaderless ? leaderless + 1 : 0;
-      if (leaderless === MAX_LEADERLESS_CHECKS) this.#fail(noLeader());
+    return clock.every(node.electionTimeoutMs, () => {
+      leaderless = node.leaderId === undefined ? leaderless + 1 : 0;
+      if (needsLeader && node.isMember && leaderless >= MAX_LEADERLESS_CHECKS) this.#fail(noLeader());
+      // etcd's clients give up on "no leader", but move to another node after other errors.
+      else if (leaderless >= maxChecks) this.#fail(new ServiceError("shuttingDown", "watch another node"));
     });
   }
 
@@ -215,7 +205,7 @@ class WatchStream {
       this.#wakeup.wake();
     };
     const cursor = new WatchCursor(this.#cursorOptions(request, span, from), enqueue);
-    const watch: OpenWatch = { id, request, cursor, responses, from, marks: 0 };
+    const watch: OpenWatch = { id, request, cursor, responses, from };
     this.#watches.set(id, watch);
     if (cursor.isReady) this.#delayed.set(watch, clock.after(CATCH_UP_DELAY_MS, enqueue));
     await this.#send(id, { created: true });
@@ -300,11 +290,8 @@ class WatchStream {
   }
 
   #notification(watch: OpenWatch, revision: bigint): readonly WatchResponse[] {
-    watch.marks += 1;
     // A watch that begins in the future has made no progress yet.
-    if (watch.marks < this.#marksPerNotification || revision > this.parts.machine.history.head)
-      return NO_RESPONSES;
-    watch.marks = 0;
+    if (revision > this.parts.machine.history.head) return NO_RESPONSES;
     return watch.request.progressNotify ? [this.#response(watch.id, {}, revision)] : NO_RESPONSES;
   }
 
@@ -312,7 +299,6 @@ class WatchStream {
     const { clock, node, machine } = this.parts;
     const { events } = changes;
     const revision = isFullBatch(events) ? machine.history.head : changes.revision;
-    watch.marks = 0;
     // Watches that receive the same revision share its header.
     if (this.#header?.revision !== revision || this.#header.raftTerm !== node.term) {
       this.#header = etcdHeader(this.parts, revision);
@@ -322,9 +308,7 @@ class WatchStream {
   }
 
   #cursorOptions(request: WatchCreateRequest, span: KeySpan, fromRevision: bigint): WatchCursorOptions {
-    const { machine, clock, calls, node } = this.parts;
-    const isolation = detectIsolation(node);
-    let checkedMs = clock.nowMs();
+    const { machine, clock, calls, watchProgressIntervalMs } = this.parts;
     return {
       history: machine.history,
       span,
@@ -337,17 +321,9 @@ class WatchStream {
       responseBytes: () =>
         Math.max(MIN_BATCH_BYTES, request.fragment ? STREAM_BATCH_BYTES / this.#watches.size : 0),
       memory: this.memory,
-      progressIntervalMs: this.#markIntervalMs,
+      progressIntervalMs: watchProgressIntervalMs ?? DEFAULT_WATCH_PROGRESS_INTERVAL_MS,
       clock,
       requireServing: () => calls.requireMember(),
-      interruption: () => {
-        // With frequent marks, an ordinary election would look like isolation.
-        const intervalMs = Math.max(ISOLATION_CHECK_MS / 2, MAX_LEADERLESS_CHECKS * node.electionTimeoutMs);
-        if (clock.nowMs() - checkedMs < intervalMs) return undefined;
-        checkedMs = clock.nowMs();
-        // etcd's clients give up on "no leader", but move to another node after other errors.
-        return isolation() && new ServiceError("shuttingDown", "watch another node");
-      },
     };
   }
 
@@ -371,6 +347,7 @@ class WatchStream {
 
   readonly #end = (): void => {
     this.#isOver = true;
+    this.#stopChecks?.();
     for (const watch of this.#watches.values()) this.#close(watch);
     this.#wakeup.wake();
   };

@@ -489,6 +489,17 @@ describe("a node without a leader", () => {
     },
   );
 
+  test("ends a stream with rare notifications when it learns of its removal", async () => {
+    const { node, leaderId } = await start();
+    Object.assign(node.parts, { watchProgressIntervalMs: 600_000 });
+    const stream = await watching(node);
+    leaderId.mockReturnValue(undefined);
+    vi.spyOn(node.parts.node, "isMember", "get").mockReturnValue(false);
+    const ended = expect(stream.next()).rejects.toMatchObject({ code: Code.Unavailable });
+    await node.clock.advance(2 * PROGRESS_MS);
+    await ended;
+  });
+
   test.each([300, 1_500])("fails hasleader streams after three election timeouts of %i ms", async (ms) => {
     const { node, leaderId } = await start(ms);
     const headers = { hasleader: "true" };

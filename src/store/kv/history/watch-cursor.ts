@@ -20,7 +20,7 @@ export interface WatchCursorOptions extends WatchQuery {
   /** Called before every response. Throws if this node may no longer serve its state. */
   readonly requireServing: () => void;
   /** Called before every progress mark: an error ends the watch, so that the client moves to another node. */
-  readonly interruption: () => Error | undefined;
+  readonly interruption?: () => Error | undefined;
 }
 
 const NO_EVENTS = create(WatchResponseSchema);
@@ -80,7 +80,7 @@ export class WatchCursor implements WatchPosition {
     const events = this.next > history.head ? NO_EVENTS.events : this.#read();
     if (events instanceof MemoryShortage) return events;
     const isMark = events.length === 0 && this.next > history.head && this.#isMarkDue;
-    const interruption = isMark ? this.options.interruption() : undefined;
+    const interruption = isMark ? this.options.interruption?.() : undefined;
     if (interruption !== undefined) throw interruption;
     const hasResponse = isMark || events.length > 0;
     if (hasResponse) {
