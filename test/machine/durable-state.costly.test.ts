@@ -3,6 +3,7 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
+import { ChangeHistory } from "../../src/machine/feed/change-history.js";
 import {
   defineDurableMachine,
   defineMachine,
@@ -12,6 +13,7 @@ import {
 } from "../../src/machine/index.js";
 import type { StateRecord } from "../../src/machine/records.js";
 import { BufferedRecords } from "../../src/machine/state/buffered-records.js";
+import { DurableBackend } from "../../src/machine/state/durable-backend.js";
 import { LmdbRecordStore } from "../../src/machine/state/lmdb-record-store.js";
 import { MemoryRecordStore } from "../../src/machine/state/memory-record-store.js";
 import { type FilePin, MovingPin } from "../../src/machine/state/moving-pin.js";
@@ -281,6 +283,21 @@ test("the file reuses its pages after lmdb has thrown in a scan", async () => {
     await store.write([["t", value]], index);
   }
   expect(statSync(join(dir, FILE)).size).toBeLessThan(10 * value.length);
+});
+
+test("commands that add no row still wait for a write that hangs", async () => {
+  const store = await LmdbRecordStore.open(temporaryFolder());
+  onTestFinished(() => store.close());
+  vi.spyOn(store, "write").mockReturnValue(new Promise(() => {}));
+  const backend = new DurableBackend(() => ({}), store, new ChangeHistory(machine.changeHistory), SILENT);
+  const entry = { kind: "command", timeMs: 1, name: "nothing", payload: Buffer.alloc(0) } as const;
+  for (let index = 1n; index <= 200_000n && backend.whenWritable() === undefined; index += 1n) {
+    const id = { session: "s", sequence: index, finishedBelow: index, knownRevision: 0n };
+    const keyed = { ...entry, id, idempotencyKey: `key ${index}`, fingerprint: "", parsedBy: undefined };
+    backend.ledger.once(keyed, index, () => "");
+    backend.advance(index);
+  }
+  expect(backend.appliedIndex).toBeLessThan(200_000n);
 });
 
 /** Opens a store with 500 records, one or two to a page. */

@@ -89,6 +89,11 @@ export class Ledger {
     );
   }
 
+  /** The number of records that changed since `takeChanges`. */
+  get changeCount(): number {
+    return this.#changed?.size ?? 0;
+  }
+
   get isDatabase(): boolean {
     return this.database !== undefined;
   }

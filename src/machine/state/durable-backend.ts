@@ -31,6 +31,8 @@ const FLUSH_DELAY_MS = 100;
 const FLUSH_BYTES = 2 * MIB;
 /** Beyond this, commands wait for the disk. */
 const MAX_PENDING_BYTES = 8 * MIB;
+/** The estimated memory for noting a changed record of the ledger. Commands add those even if they write no new row. */
+const LEDGER_CHANGE_BYTES = 128;
 /** A page of large records ends early, because its reader may need only the first. */
 const MAX_PAGE_LENGTH = 256 * 1024;
 const COUNT_STEP_RECORDS = 2_048;
@@ -125,7 +127,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   get isFull(): boolean {
-    return this.#records.pendingBytes >= MAX_PENDING_BYTES;
+    return this.#records.pendingBytes + LEDGER_CHANGE_BYTES * this.ledger.changeCount >= MAX_PENDING_BYTES;
   }
 
   begin(budget: Budget = Budget.UNLIMITED): unknown {
@@ -180,6 +182,8 @@ export class DurableBackend implements StateBackend<unknown> {
   advance(appliedIndex: LogIndex): void {
     this.appliedIndex = appliedIndex;
     this.observer?.advanced();
+    // The queued flush will include these changes. Each further handler on it would hold memory for as long as a write hangs.
+    if (this.#queuedFlush !== undefined) return;
     // The node learns of an error through `failure`.
     const flush = (): void => void this.#flush().catch(() => {});
     if (this.inMemory || this.#records.pendingBytes >= FLUSH_BYTES) flush();

@@ -2,10 +2,11 @@
 
 import type { RootDatabase } from "lmdb";
 import { messageOf } from "../../../util/thrown.js";
-import type { Clock } from "../../runtime/ports.js";
+import type { Cancel, Clock } from "../../runtime/ports.js";
 import { commitCause, type WrittenFile } from "../lmdb/written-file.js";
 import { WriteWatchdog } from "../log/write-watchdog.js";
 import { StorageFault } from "../storage-fault.js";
+import { failUnlessAwaited } from "./stalled-writes.js";
 
 const STALL_MS = 30_000;
 
@@ -52,12 +53,16 @@ export async function commitBatch(
     return new StorageFault(code, { file, problem, remedy, cause });
   };
   let watchdog: WriteWatchdog | undefined;
+  let cancelFailure: Cancel | undefined;
   await new Promise<void>((resolve, reject) => {
+    const giveUp = (): void => reject(fault("writeStalled", `a write has not finished within ${stallMs} ms`));
     watchdog = new WriteWatchdog({
       clock,
       limitMs: stallMs,
       isWaitingForThread: () => written.isWaitingForThread,
-      onStalled: () => reject(fault("writeStalled", `a write has not finished within ${stallMs} ms`)),
+      onStalled: () => {
+        cancelFailure = failUnlessAwaited(file, giveUp);
+      },
     });
     watchdog.begin();
     written
@@ -69,7 +74,10 @@ export async function commitBatch(
           reject(fault("writeFailed", `a write failed (${messageOf(cause)})`, cause));
         },
       );
-  }).finally(() => watchdog?.stop());
+  }).finally(() => {
+    watchdog?.stop();
+    cancelFailure?.();
+  });
   // A read earlier in this turn of the event loop may have opened a transaction on the previous contents.
   root.resetReadTxn();
 }
