@@ -151,7 +151,7 @@ test.each<[number, readonly bigint[], string, RegExp]>([
     const nodes = voters.map((id) =>
       response(id, { membership: { members: members(voters) }, ...factsOf(id) }),
     );
-    const processes = nodes.map(({ metrics }) => create(ProcessReportSchema, { id: metrics.id, metrics }));
+    const processes = voters.map((id) => create(ProcessReportSchema, { id, metrics: { id } }));
     const state = GroupState.RUNNING;
     const reports = voters.map((processId) =>
       create(GroupReportSchema, { processId, state, leaderId: 1n, voters, ...factsOf(processId) }),

@@ -52,7 +52,6 @@ function optionsOf({ id, address }: TestAddress, dataDir = temporaryFolder()) {
     clusterId: "c",
     listen: address,
     dataDir,
-    log: { cacheBytes: 64 * 1024 },
     logger: new RecordingLogger(),
   };
 }
@@ -152,12 +151,12 @@ describe.each([
       await expect.poll(() => stateMachine.durableIndex === stateMachine.appliedIndex).toBe(true);
     };
 
-    await fill("early", 12);
+    await fill("early", 20);
     await expectStall(hanging);
     await expect.poll(() => hanging.group.node.stuck?.cause).toBe("impaired");
     const before = { bytes: retainedBytes(), applied: hanging.group.node.applied };
-    await fill("late", 8);
-    expect(retainedBytes() - before.bytes).toBeLessThan(4 * MIB);
+    await fill("late", 12);
+    expect(retainedBytes() - before.bytes).toBeLessThan(6 * MIB);
     expect(hanging.group.node.applied).toBe(before.applied);
     expect(hanging.host.groups()).toMatchObject([{ state: "running" }]);
 

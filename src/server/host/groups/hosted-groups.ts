@@ -16,7 +16,6 @@ import {
 import { invalid, NodeRemoved, RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { StateMachine } from "../../../raft/runtime/ports.js";
 import type { GroupQueue, Job, JobReason } from "../../../raft/shared/group-queue.js";
-import { awaitStalledWrites } from "../../../raft/storage/state/stalled-writes.js";
 import { isDamage } from "../../../raft/storage/storage-fault.js";
 import { syncFolder } from "../../../raft/storage/storage-files.js";
 import { toError } from "../../../util/thrown.js";
@@ -78,9 +77,6 @@ export class HostedGroups<M extends StateMachine> {
     this.#host = host;
     this.#settingsOf = settingsOf;
     host.cleanup.add(() => this.#closeAll());
-    // The steps run in reverse order, so the groups do not wait for a stalled write while they close.
-    const stopAwaiting = awaitStalledWrites(host.options.dataDir, host.logger);
-    host.cleanup.add(async () => stopAwaiting());
     void host.fatal.then((error) => {
       this.#fatal = error;
       for (const { open } of this.#places.values()) open?.started.node.fail(error);
