@@ -151,7 +151,8 @@ describe.each([
       await expect.poll(() => stateMachine.durableIndex === stateMachine.appliedIndex).toBe(true);
     };
 
-    await fill("early", 20);
+    // This fills the buffer of the state, and the 32 MiB in which the log caches entries that wait to be applied.
+    await fill("early", 40);
     await expectStall(hanging);
     await expect.poll(() => hanging.group.node.stuck?.cause).toBe("impaired");
     const before = { bytes: retainedBytes(), applied: hanging.group.node.applied };
