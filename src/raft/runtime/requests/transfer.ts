@@ -84,7 +84,9 @@ export class Transfers {
     const target = progress?.find(({ id }) => id === transfer.to);
     if (target !== undefined && !canTakeOver(target, firstIndex)) return;
     // A node does not campaign before it has applied its promotion, nor between the commit of another change and applying it.
-    if (target !== undefined && target.committedIndex < this.membershipIndex()) return;
+    // A member of another implementation may never report its commit index.
+    const committed = target?.committedIndex ?? 0n;
+    if (committed > 0n && committed < this.membershipIndex()) return;
     transfer.askedMs = nowMs;
     node.transferLeader(transfer.to);
   }

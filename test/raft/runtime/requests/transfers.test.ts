@@ -292,6 +292,22 @@ test("the first transfer after a promotion succeeds, although messages overtake 
   }
 });
 
+test("leadership moves to a member whose responses have no commit index", async () => {
+  const group = await Group.led([1n]);
+  group.network.filter = (message) => {
+    if (message.from === 2n) message.commit = 0n;
+    return true;
+  };
+  await group.add(2n);
+  await resultOf(group, group.node(1n).addLearner(2n, addressOf(2n)));
+  await group.clock.advance(5 * TICK_MS);
+  await resultOf(group, group.node(1n).promote(2n));
+  await group.clock.advance(5 * TICK_MS);
+  await resultOf(group, group.node(1n).transferLeadership(2n));
+  expect(group.node(2n).isLeader).toBe(true);
+  await group.stop();
+});
+
 test.each<readonly [string, readonly bigint[], "remove" | "demote", number]>([
   ["one of two voters is removed", [1n, 2n], "remove", 1],
   ["one of two voters is demoted", [1n, 2n], "demote", 1],
