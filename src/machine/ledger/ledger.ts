@@ -89,7 +89,7 @@ export class Ledger {
     );
   }
 
-  /** The number of records that changed since `takeChanges`. */
+  /** @internal The number of records that changed since `takeChanges`. */
   get changeCount(): number {
     return this.#changed?.size ?? 0;
   }
