@@ -14,7 +14,7 @@ import type { ClientDialer } from "../../src/client/options.js";
 import { PlacementClient } from "../../src/client/store/client.js";
 import { DatabaseService, KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { encodeValue } from "../../src/protocol/values/plain-data.js";
-import type { CandidateConnection } from "../../src/rpc/dialing/peer-dialer.js";
+import { type CandidateConnection, ON_CONNECTION } from "../../src/rpc/dialing/peer-dialer.js";
 import { delay } from "../../src/util/delay.js";
 import { MAX_DELAY_MS, systemClock } from "../../src/util/system-clock.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
@@ -218,6 +218,14 @@ test("a PlacementClient behind a balancer keeps its default deadline if its node
   expect(await durationOf(store.set("key", "value", { deadlineMs: 5_000 }))).toBeLessThan(5_000);
 });
 
+test("a client behind a balancer leaves a near node that is cut off for distant ones", async () => {
+  const { faults, seen, write } = fakeCluster("through a balancer");
+  await durationOf(write.program());
+  faults.push(CUT_OFF, { probeMs: 3_000 }, { probeMs: 3_000 });
+  await durationOf(write.program());
+  expect(seen).toMatchObject({ writes: [0, 0, 1], moves: 1 });
+});
+
 test("a PlacementClient accepts the response of a node that it has left", async () => {
   const { faults, seen, store, write } = fakeCluster("directly");
   await durationOf(write.PlacementClient());
@@ -259,7 +267,7 @@ describe("during an outage behind a balancer", () => {
     const { seen, balancer, callFor, durations } = await outage();
     balancer.connect = () => connection;
     await callFor(20_000);
-    expect(seen.candidates.length).toBeGreaterThan(3);
+    expect(seen.candidates.length).toBeGreaterThan(1);
     expect(seen.openCandidates).toBeLessThan(2);
     expect([seen.moves, new Set(seen.writes)]).toEqual([0, new Set([0])]);
     expect(Math.max(...durations)).toBeLessThan(1_500);
@@ -306,6 +314,31 @@ test.each([
   faults.splice(0, faults.length, fault);
   await vi.advanceTimersByTimeAsync(5_000);
   expect([errors, seen.streams]).toEqual([[], streams]);
+});
+
+test("a resumed stream gets a slow response although each of its connections receives GOAWAY", async () => {
+  const node = createRouterTransport((router) =>
+    router.service(RaftMetricsService, { leader: () => ({ isLeader: true }) }).service(DatabaseService, {
+      async *changes(_request, { signal }) {
+        await delay(systemClock, 7_000, signal);
+        signal.throwIfAborted();
+        yield {};
+      },
+    }),
+  );
+  let calls = 0;
+  const stream: Transport["stream"] = (method, signal, timeoutMs, headers, input, values) => {
+    calls += 1;
+    values?.get(ON_CONNECTION)?.({ closed: true });
+    return node.stream(method, signal, timeoutMs, headers, input);
+  };
+  const dialer = { dial: () => ({ ...node, stream }), neverSent: () => false, close: async () => {} };
+  const options = { endpoints: [BALANCER] };
+  const transport = new FailoverTransport({ ...options, dialer, isBrowser: false }, options);
+  onTestFinished(() => transport.close());
+  const responses = resumeStream(createClient(DatabaseService, transport).changes, {}, () => ({}));
+  await durationOf(responses.next());
+  expect(calls).toBe(3);
 });
 
 test("a write that must not be repeated stays on a stuck node", async () => {

@@ -89,7 +89,7 @@ test("after GOAWAY, a stream with resumeStream moves to a new connection, and ot
     opened.push(name);
     openedOne.wake();
     for (let reset = true; !signal.aborted; reset = false) {
-      yield { index: 1n, rowsText: "[]", reset, isComplete: true };
+      yield { index: 1n, revision: 1n, rowsText: "[]", reset, isComplete: true };
       await delay(systemClock, 500, signal);
     }
   }

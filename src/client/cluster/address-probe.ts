@@ -20,8 +20,6 @@ const ELECTION_MS = 2_000;
 /** The pauses between the searches for a healthy node. They begin to grow after `EAGER_MS`, because every client pays a handshake. */
 const SEARCHES: Backoff = { firstMs: 1_000, longestMs: 5_000 };
 const EAGER_MS = 10_000;
-/** TCP, TLS, HTTP/2 and the probe need one each. */
-const CANDIDATE_ROUND_TRIPS = 4;
 
 /** What the probes of the client's other addresses have found. */
 export interface OtherAddresses {
@@ -95,8 +93,9 @@ export class AddressProbe {
   async #try(candidate: CandidateConnection, trouble: NodeTrouble): Promise<void> {
     const { endpoint, nodes } = this;
     this.#hasCandidate = true;
-    const timeoutMs = Math.min(HUNG_MS + CANDIDATE_ROUND_TRIPS * this.#roundTripMs, PROBE_TIMEOUT_MS);
-    const isBetter = await nodes.askForLeader(candidate.transport, timeoutMs).then(isHealthy, () => false);
+    const isBetter = await nodes
+      .askForLeader(candidate.transport, PROBE_TIMEOUT_MS)
+      .then(isHealthy, () => false);
     this.#hasCandidate = false;
     // The current node may have recovered in the meantime.
     if (!isBetter || this.#leaderlessSinceMs === undefined) return candidate.close();
@@ -119,8 +118,7 @@ export class AddressProbe {
     return new Promise((resolve, reject) => {
       let cancelExtra: Cancel;
       const scheduleExtra = (sent: number): void => {
-        const pauseMs =
-          backoffMs(EXTRA_PROBES, sent, nodes.random) + Math.min(this.#roundTripMs, EXTRA_PROBES.longestMs);
+        const pauseMs = backoffMs(EXTRA_PROBES, sent, nodes.random) + this.#roundTripMs;
         cancelExtra = backgroundClock.after(pauseMs, () => {
           scheduleExtra(sent + 1);
           if (!this.others.anyResponds()) this.#ask(HUNG_MS, ending.signal).then(overtake, () => {});
@@ -135,7 +133,7 @@ export class AddressProbe {
         ending.abort();
       };
       const respond = (response: LeaderResponse): void => {
-        this.#roundTripMs = backgroundClock.nowMs() - startedMs;
+        this.#roundTripMs = Math.min(backgroundClock.nowMs() - startedMs, EXTRA_PROBES.longestMs);
         resolve(response);
       };
       scheduleExtra(0);

@@ -136,7 +136,10 @@ export class CallSender {
       ending.signal.throwIfAborted();
       const isResumed = origin?.isResumed === true || call.affinity !== undefined;
       const stream: WatchedStream = { canResume: isResumed || isIdempotent(method) };
-      const abandon = (trouble: NodeTrouble): void => ending.abort(troubleError(endpoint, trouble));
+      const abandon = (trouble: NodeTrouble): void => {
+        if (origin !== undefined && trouble === "draining") origin.fruitlessMoves += 1;
+        ending.abort(troubleError(endpoint, trouble));
+      };
       const watch = (): Cancel =>
         this.#monitor.attempts.watch(endpoint, hasOneRequest(method) ? abandon : undefined, stream);
       const stopWatching = this.#needsProbe(call) ? watch() : delayed(timeoutMs / 4, watch);
@@ -144,7 +147,7 @@ export class CallSender {
       const values = createContextValues().set(REPORTS_PROGRESS, call.affinity !== undefined);
       if (origin?.isResumed === true && !origin.noticesSilence)
         values.set(ON_CONNECTION, (connection) => {
-          stream.connection = connection;
+          stream.draining = { connection, origin };
         });
       try {
         const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
@@ -160,6 +163,7 @@ export class CallSender {
         // A refusal arrives in place of the first message.
         const first = hasOneRequest(method) ? await messages.next() : undefined;
         stream.canResume = isResumed;
+        if (origin !== undefined) origin.fruitlessMoves = 0;
         if (call.affinity !== undefined) {
           call.affinity.noteStream(endpoint);
           stopWatching();

@@ -4,6 +4,7 @@
 import type { Cancel } from "../../util/clock.js";
 import { Bag } from "../../util/ring-map.js";
 import { systemClock } from "../../util/system-clock.js";
+import type { StreamOrigin } from "./stream-origin.js";
 
 /** Why another node, or a new connection, would serve a call better. */
 export type NodeTrouble = "silent" | "leaderless" | "stuck" | "draining";
@@ -17,12 +18,13 @@ interface NodeProbes {
 const CHECK_INTERVAL_MS = 1_000;
 /** An attempt is told of its node's trouble after this many consecutive checks have found it. */
 const MAX_FAILED_CHECKS = 2;
+const MAX_DOUBLINGS = 4;
 
 export interface WatchedStream {
   /** Whether the stream would go on elsewhere if this attempt were cancelled now. */
   canResume: boolean;
   /** It is set if the stream should leave a connection that is closed to new calls, because nothing would notice its silence. */
-  connection?: { readonly closed: boolean };
+  draining?: { readonly connection: { readonly closed: boolean }; readonly origin: StreamOrigin };
 }
 
 interface WatchedAttempt {
@@ -71,12 +73,12 @@ export class NodeWatch {
       if (node.attempts.size === 0) return;
       node.cancelCheck = systemClock.after(CHECK_INTERVAL_MS, check);
       for (const attempt of node.attempts.values()) {
-        const isDraining = attempt.stream?.connection?.closed === true && this.probes.isHealthy(endpoint);
+        const isDraining =
+          attempt.stream?.draining?.connection.closed === true && this.probes.isHealthy(endpoint);
         const trouble = isDraining ? "draining" : nodeTrouble;
         attempt.failedChecks = trouble === undefined ? 0 : attempt.failedChecks + 1;
-        // A stuck node has waited before it says so. Only a stream loses something by moving at once.
-        const neededChecks = trouble === "stuck" && attempt.stream === undefined ? 1 : MAX_FAILED_CHECKS;
-        if (trouble !== undefined && attempt.failedChecks >= neededChecks) attempt.onTrouble?.(trouble);
+        if (trouble !== undefined && attempt.failedChecks >= neededChecks(trouble, attempt.stream))
+          attempt.onTrouble?.(trouble);
       }
     };
     const node: WatchedNode = {
@@ -86,4 +88,12 @@ export class NodeWatch {
     this.#nodes.set(endpoint, node);
     return node;
   }
+}
+
+function neededChecks(trouble: NodeTrouble, stream: WatchedStream | undefined): number {
+  // A proxy may close connections more often than a slow stream responds.
+  const doublings = Math.min(stream?.draining?.origin.fruitlessMoves ?? 0, MAX_DOUBLINGS);
+  if (trouble === "draining") return MAX_FAILED_CHECKS * 2 ** doublings;
+  // A stuck node has waited before it says so. Only a stream loses something by moving at once.
+  return trouble === "stuck" && stream === undefined ? 1 : MAX_FAILED_CHECKS;
 }

@@ -13,6 +13,8 @@ export class StreamOrigin {
   isResumed = false;
   /** Whether the caller does so too when the stream falls silent. */
   noticesSilence = false;
+  /** How often the stream has left a closing connection since a call last got a response. */
+  fruitlessMoves = 0;
   readonly #startedMs = performance.now();
   /** The history in which each transport first sent the request. */
   readonly #histories = new WeakMap<KnownNodes, number>();

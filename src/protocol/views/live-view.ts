@@ -193,8 +193,9 @@ export class LiveView implements View {
       await this.#until(() => isComplete() || !this.#isLoading, ended);
       if (isComplete()) return;
       if (!this.#hasLoadedRows || extensions === MAX_EXTENSIONS) continue;
+      // The pause before the next stream must not use up a short deadline.
+      endMs = clock.nowMs() + fullBackoffMs(REOPENING, extensions) + deadlineMs;
       extensions += 1;
-      endMs = clock.nowMs() + deadlineMs;
     }
   }
 

@@ -137,7 +137,7 @@ test.each([
       return { ...response, message };
     };
     await write(["a", { ...MINE, data: "x".repeat(1_000) }]);
-    const opening = connect({ interceptors: [interrupting] }).views.ofWorker(7, { deadlineMs: 5_000 });
+    const opening = connect({ interceptors: [interrupting] }).views.ofWorker(7, { deadlineMs: 1_000 });
     expect(await run(opening.catch((error: unknown) => error))).toMatchObject(outcome);
     expect(begun).toBe(loads);
   },
