@@ -1,4 +1,5 @@
 // grpc.health.v1.Health of a process with many groups. Probes and gRPC's own health checks name no group, and get what /readyz reports.
+// If the process has a group 0, they get its readiness instead, because calls without a group go there.
 
 import type { HandlerContext } from "@connectrpc/connect";
 import { Health } from "../../../gen/grpc/health/v1/health_pb.js";
@@ -44,11 +45,10 @@ export function hostHealthRoutes(
     }
     throw toConnectError(closing.aborted ? new ShuttingDown() : ending.error(), "read", NO_LEADER);
   }
-  const services = () => [...BUILT_IN, ...(ofGroupZero()?.services() ?? [])];
   const maxWatches = maxHealthWatches(options);
-  const own = healthService({ readiness, calls: { stream }, clock, services, maxWatches });
+  const own = healthService({ readiness, calls: { stream }, clock, services: () => BUILT_IN, maxWatches });
   const select = ({ requestHeader }: HandlerContext): HealthService => {
-    const service = requestHeader.has(GROUP_HEADER) ? ofGroupZero() : own;
+    const service = ofGroupZero() ?? (requestHeader.has(GROUP_HEADER) ? undefined : own);
     if (service === undefined) throw unknownGroup(0n);
     return service;
   };

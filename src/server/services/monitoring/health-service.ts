@@ -25,8 +25,7 @@ export interface HealthRoutesOptions {
   readonly maxWatches?: number | undefined;
 }
 
-/** The handlers of grpc.health.v1.Health, and the names that they know. */
-export type HealthService = ServiceImpl<typeof Health> & Pick<HealthRoutesOptions, "services">;
+export type HealthService = ServiceImpl<typeof Health>;
 
 interface HealthServiceOptions extends Omit<HealthRoutesOptions, "readiness" | "calls"> {
   readonly readiness: ReadinessReports;
@@ -63,7 +62,6 @@ export function healthService(options: HealthServiceOptions): HealthService {
   }
 
   return {
-    services: () => options.services(),
     check: async ({ service }) => {
       if (!isKnown(service)) throw new ConnectError(`there is no service ${service} here`, Code.NotFound);
       return { status: statusOf(await isReady()) };

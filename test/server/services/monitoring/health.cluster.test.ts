@@ -217,7 +217,10 @@ describe("a host", () => {
     await Promise.all([expect(watch.next()).rejects.toMatchObject({ code: Code.Unavailable }), host.close()]);
   });
 
-  test.for([0, 7])("reports the readiness of group %i only to a call that names it", async (id) => {
+  test.for([
+    { id: 0, unnamed: NOT_SERVING },
+    { id: 7, unnamed: SERVING },
+  ])("reports the readiness of group $id to the calls that go to it", async ({ id, unnamed }) => {
     const { host, client } = await startHost();
     const named = { headers: { "raft-group": `${id}` } };
     await expect(client.check({}, named)).rejects.toMatchObject({ code: Code.NotFound });
@@ -226,7 +229,7 @@ describe("a host", () => {
     await host.createGroup({ id, members: [] });
     expect(await client.check({}, named)).toMatchObject({ status: NOT_SERVING });
     for (const service of ["", "raftnode.v1.RaftAdminService"])
-      expect(await client.check({ service })).toMatchObject({ status: SERVING });
+      expect(await client.check({ service })).toMatchObject({ status: unnamed });
   });
 });
 
