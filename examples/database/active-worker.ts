@@ -36,9 +36,9 @@ async function tryToJoin(db: Registry, address: string): Promise<bigint | undefi
     return await db.commands.join({ name: "scheduler", address });
   } catch (error) {
     if (db.commands.join.isRejection(error)) return undefined;
-    if (!(error instanceof RaftNodeError) || ["invalidArgument", "nodeStopped"].includes(error.code))
+    if (error instanceof RaftNodeError && ["invalidArgument", "nodeStopped"].includes(error.code))
       throw error;
-    console.warn(`cannot join, and will retry: ${error.message}`);
+    console.warn(`cannot join, and will retry: ${error}`);
     return undefined;
   }
 }

@@ -1,6 +1,7 @@
 // `whileHeld` and the recipes that use it, on simulated time.
 
 import { EventEmitter, once } from "node:events";
+import { Code, ConnectError } from "@connectrpc/connect";
 import { transform } from "esbuild";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { whileActive } from "../../examples/database/active-worker.js";
@@ -488,6 +489,25 @@ describe("the manual's active worker", () => {
       await expect.poll(() => epochs).toHaveLength(at + 2);
     }
     expect(epochs.map((epoch) => epoch === epochs[0])).toEqual([true, true, false]);
+    stop.abort();
+    await cluster.run(running);
+  });
+
+  test("keeps trying to join while a proxy or a hook is unavailable", async () => {
+    const { cluster, node, stop, epochs, work } = await startRegistry();
+    const warn = vi.spyOn(console, "warn").mockImplementation(() => {});
+    onTestFinished(() => warn.mockRestore());
+    const failingOnce = vi
+      .fn(node.commands.join)
+      .mockRejectedValueOnce(new ConnectError("", Code.Unavailable));
+    const join = Object.assign(failingOnce, { isRejection: node.commands.join.isRejection });
+    const running = whileActive(
+      { leases: node.leases, commands: { ...node.commands, join: Object(join) } },
+      "a",
+      work,
+      stop.signal,
+    );
+    await expect.poll(() => epochs).toHaveLength(1);
     stop.abort();
     await cluster.run(running);
   });

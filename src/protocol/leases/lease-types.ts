@@ -39,7 +39,7 @@ export interface LeaseRun {
   readonly signal: AbortSignal;
   /**
    * How much longer the lease can be relied on. Check it before each action, because a paused process sees `signal` too late. Once it
-   * has read 0, it stays 0. After a stop, it is above 0 while the work finishes.
+   * has read 0, it stays 0. A stop alone does not make it 0 while the work finishes.
    */
   readonly remainingMs: number;
 }

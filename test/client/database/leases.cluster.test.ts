@@ -193,6 +193,19 @@ test("closing a client rejects whileHeld after the work, without a release or a 
   expect([work.mock.calls.length, warnings]).toEqual([1, []]);
 });
 
+test("whileHeld of a client releases although its stopped work throws an object without a prototype", async () => {
+  const { db, replica } = await start({ machine: registry.machine, expose: REGISTRY });
+  const warnings = recordWarnings();
+  const stop = new AbortController();
+  const work = (): never => {
+    stop.abort();
+    throw Object.create(null);
+  };
+  const epoch = await db.commands.join({ name: "w1", address: "a" });
+  await db.leases.workers.whileHeld("w1", epoch, work, { signal: stop.signal });
+  expect([(await replica.views.alive()).tables.workers.size, warnings.length]).toEqual([0, 1]);
+});
+
 test.each([
   ["waits out a proxy without a node", Code.Unimplemented, undefined],
   ["waits out a hook that cannot decide", Code.Unavailable, undefined],
