@@ -44,7 +44,7 @@ export interface MembershipOptions extends CallOptions {
   /**
    * If the change removes the vote of this leader, transfers leadership first and rejects with `notLeader`. The caller then
    * retries on the new leader, and the group is never leaderless. If the transfer fails, this node makes the change itself. But
-   * without `force`, it rejects with `proposalDropped` if some of the old voters stay, and they are no majority of the old ones.
+   * without `force`, it rejects with `proposalDropped` if some of the old voters stay, and those that respond are no majority of the old ones.
    *
    * Default false: this node makes the change, and the others elect a leader after an election timeout. Whenever a leader has
    * removed itself with `force`, without this option, or together with all other voters, keep it running until another node leads.

@@ -138,20 +138,22 @@ async function transferBeforeRemoval(
     }
   }
   if (!context.isLeader) throw notLeader(context.leaderId);
-  if (options.force !== true) requireOldMajority(peers.membership.voters, voters);
+  if (options.force !== true) requireOldMajority(peers, voters);
 }
 
 /**
  * A leader that removes itself may be switched off before another node knows the commit. The others then still need a majority of
  * the old voters for an election. If no old voter stays, none could have taken over, so a retry would never succeed.
  */
-function requireOldMajority(before: readonly NodeId[], after: ReadonlySet<NodeId>): void {
+function requireOldMajority(peers: MembershipRequestContext["peers"], after: ReadonlySet<NodeId>): void {
+  const before = peers.membership.voters;
   const staying = before.filter((id) => after.has(id));
-  if (staying.length === 0 || 2 * staying.length > before.length) return;
+  const responding = staying.filter((id) => peers.isActive(id));
+  if (staying.length === 0 || 2 * responding.length > before.length) return;
   throw new RaftNodeError(
     "proposalDropped",
     `leadership was not transferred to a voter that stays (${staying.join(", ")}), and the group could be left ` +
-      "without a leader; nothing was changed; retry when that voter responds and has caught up",
+      "without a leader; nothing was changed; retry when those voters respond and have caught up",
   );
 }
 

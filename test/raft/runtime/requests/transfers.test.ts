@@ -350,6 +350,17 @@ test.each<readonly [string, MembershipOptions, readonly MembershipStep[]]>([
   await group.stop();
 });
 
+test("a leader that cannot hand over stays if the old voters that stay and respond are no majority", async () => {
+  const group = await Group.led([...IDS, 4n]);
+  const { id, node } = await group.elect();
+  group.crash(id === 4n ? 3n : 4n);
+  await group.clock.advance(2 * ELECTION_MS);
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
+  const refusal = await refusalOf(group, node.removeNode(id, { handOver: true }));
+  expect(refusal).toMatchObject({ code: "proposalDropped", outcome: "notApplied" });
+  await group.stop();
+});
+
 test("a leader stays if the only old voter that would stay is down", async () => {
   const { group, leader, follower, other } = await settledGroup();
   for (const id of [4n, 5n]) {
