@@ -1,4 +1,4 @@
-// Tests that a callback of a synchronous schema that throws fails only its call, in each library. Vitest fails the run at an unhandled
+// Tests that a callback of a schema that throws fails only its call, in each library. Vitest fails the run at an unhandled
 // rejection, which would end a real process.
 
 import { type } from "arktype";
@@ -197,4 +197,87 @@ test.each<[string, (run: (text: string) => Promise<string>) => z3.ZodTypeAny]>([
 test("a schema of zod 3 validates with the standard method that has replaced its own", () => {
   const schema = Object.assign(z3.any(), { "~standard": z3.object({ a: z3.string() })["~standard"] });
   expect(() => inputCodec("save", schema).encode({ a: 1 })).toThrow("a: Expected string");
+});
+
+const miniTransform = <Output>(transform: (text: string) => Output) =>
+  mini.pipe(mini.string(), mini.transform(transform));
+const parseLater = async (text: string): Promise<unknown> => JSON.parse(text);
+
+test.each<[string, StandardSchema<string, unknown>]>([
+  ["a transform", z.string().transform(async (text) => JSON.parse(text))],
+  ["a refinement", z.string().refine(async (text) => JSON.parse(text))],
+  [
+    "each of two refinements",
+    z
+      .string()
+      .refine(parseLater)
+      .superRefine(async (text) => JSON.parse(text)),
+  ],
+  [
+    "each of two refinements after a wait",
+    z
+      .string()
+      .transform(async (text) => text)
+      .refine(parseLater)
+      .refine(parseLater),
+  ],
+  [
+    "each of two refinements of zod/mini",
+    mini.string().check(mini.refine(parseLater), mini.refine(parseLater)),
+  ],
+  ["a refinement of zod/mini", mini.string().check(mini.refine(async (text) => JSON.parse(text)))],
+  ["a transform of zod/mini", miniTransform(parseLater)],
+  ["a transform of zod/mini that is not declared async", miniTransform((text) => parseLater(text))],
+  [
+    "a transform of zod/mini after a wait",
+    mini.pipe(
+      miniTransform(async (text) => text),
+      miniTransform(parseLater),
+    ),
+  ],
+  ["a check inside a lazy schema", z.lazy(() => z.string().superRefine(async (text) => JSON.parse(text)))],
+  ["a check of a compiled schema", z.compile(z.string().superRefine(async (text) => JSON.parse(text)))],
+  [
+    "a dropped option of a union",
+    z.preprocess(
+      (text: string) => [text, text],
+      z.tuple([z.union([z.string().refine(parseLater), z.string()]), z.string().refine(parseLater)]),
+    ),
+  ],
+  [
+    "the first of two throwing fields",
+    z.preprocess(
+      (text: string) => ({ first: text, second: text }),
+      z.object({
+        first: z.string().refine(parseLater),
+        second: z.string().transform((text) => JSON.parse(text)),
+      }),
+    ),
+  ],
+  [
+    "the first of two throwing checks",
+    z
+      .string()
+      .refine(parseLater)
+      .refine((text) => JSON.parse(text)),
+  ],
+  ["a codec", z.codec(z.string(), z.unknown(), { decode: parseLater, encode: String })],
+  [
+    "a refinement deep inside an object",
+    z.preprocess(
+      (text: string) => ({ rows: [text] }),
+      z.object({ rows: z.array(z.string().refine(parseLater)).optional() }),
+    ),
+  ],
+])("%s that throws asynchronously fails only its call", async (_, input) => {
+  const commands = { save: { input, apply: () => "saved" } };
+  for (const machine of [
+    defineDatabase({ tables: {}, commands }),
+    defineDurableMachine({ tables: {}, commands }),
+  ]) {
+    await using cluster = await testCluster({ machine, logger: SILENT });
+    const caller = cluster.node(((await cluster.leader()).id % 3n) + 1n);
+    await expect(caller.commands.save("{ not JSON")).rejects.toThrow("JSON");
+    expect(await caller.commands.save("{}")).toBe("saved");
+  }
 });

@@ -94,16 +94,22 @@ function guardCheck({ _zod: internals }: Part): void {
   const { check } = internals;
   if (typeof check !== "function") return;
   Reflect.set(internals, "check", (...args: unknown[]): unknown => {
+    const owner = currentRun;
     const result: unknown = Reflect.apply(check, internals, args);
-    if (result instanceof Promise) result.catch(() => {});
-    return result;
+    return result instanceof Promise ? guardedPromise(result, owner) : result;
   });
 }
 
-/**
- * A union drops the promises of its options once one matches. An object or an array that throws drops promises that it has derived
- * from those of its parts. These are out of reach, so the part's own promise then stays pending instead of rejecting.
- */
+/** A run that throws drops the promises that it has derived from this one. They are out of reach, so this one then stays pending. */
+function guardedPromise<T>(promise: Promise<T>, owner: typeof currentRun): Promise<T> {
+  const guarded = promise.catch((error: unknown) =>
+    owner?.hasReturned === false ? new Promise<never>(() => {}) : Promise.reject(error),
+  );
+  guarded.catch(() => {});
+  return guarded;
+}
+
+/** A union drops the promises of its options once one matches, and an object or an array those of its parts if one throws. */
 function guardRun({ _zod: internals }: Part): void {
   const { run } = internals;
   if (typeof run !== "function") return;
@@ -114,12 +120,7 @@ function guardRun({ _zod: internals }: Part): void {
       const result = run.call(internals, payload, context);
       currentRun.hasReturned = true;
       if (!(result instanceof Promise)) return result;
-      const isDropped = (): boolean => parent?.context === context && !parent.hasReturned;
-      const promise = result.catch((error) =>
-        isDropped() ? new Promise<never>(() => {}) : Promise.reject(error),
-      );
-      promise.catch(() => {});
-      return promise;
+      return guardedPromise(result, parent?.context === context ? parent : undefined);
     } finally {
       currentRun = parent;
     }
