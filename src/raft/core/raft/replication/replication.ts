@@ -70,8 +70,9 @@ function maybeSendAppend(
 
 /**
  * Repeats the probe in flight without its entries, and leaves the peer paused. If the probe was lost, the response to this one
- * takes its place.
- * @returns false if no probe is in flight, or the peer needs a snapshot instead.
+ * takes its place. Only the empty entry that begins a term is kept: a peer that was restored from another history has committed a
+ * different one there, and would otherwise acknowledge its whole commit index.
+ * @returns false if no probe is in flight, or the peer needs a snapshot or stored entries instead.
  */
 export function repeatProbeWithoutEntries(raft: RaftState, to: NodeId, progress: Progress): boolean {
   const isInFlight = progress.state === "Probe" && progress.paused && progress.inflights.capacity > 0;
@@ -79,7 +80,12 @@ export function repeatProbeWithoutEntries(raft: RaftState, to: NodeId, progress:
   const previousIndex = progress.nextIdx - 1n;
   const previousTerm = raft.log.maybeTerm(previousIndex);
   if (previousTerm === undefined) return false;
-  send(raft, emptyAppend(raft, to, previousIndex, previousTerm));
+  const beginsTerm = raft.log.maybeTerm(progress.nextIdx) !== previousTerm;
+  const entries = beginsTerm ? readEntries(raft, to, progress, false, 0) : NO_ENTRIES;
+  if (entries === undefined || entries === "compacted") return false;
+  const message = emptyAppend(raft, to, previousIndex, previousTerm);
+  message.entries = [...entries];
+  send(raft, message);
   return true;
 }
 
@@ -99,12 +105,13 @@ function readEntries(
   to: NodeId,
   progress: Progress,
   aggressively: boolean,
+  maxBytes: number = raft.settings.maxSizePerMsg,
 ): readonly Entry[] | undefined | "compacted" {
-  const { log, settings, term } = raft;
+  const { log, term } = raft;
   if (progress.nextIdx > log.lastIndex()) return NO_ENTRIES;
   const context: GetEntriesContext = { canAsync: true, purpose: "sendAppend", to, term, aggressively };
   try {
-    return log.entriesFrom(progress.nextIdx, settings.maxSizePerMsg, context);
+    return log.entriesFrom(progress.nextIdx, maxBytes, context);
   } catch (error) {
     if (error instanceof StorageError && error.code === "logTemporarilyUnavailable") return undefined;
     if (error instanceof StorageError && error.code === "compacted") return "compacted";

@@ -89,29 +89,38 @@ describe("a heartbeat response", () => {
 });
 
 describe("with emptyProbeRetries, a heartbeat response", () => {
-  /** Returns a leader whose probe with entry 4 is in flight. */
-  function probing(): TestNode {
+  /** Returns a leader whose probe with the entries after `index` is in flight. Entry 4 begins its term, and entry 5 has data. */
+  function probing(index = 2n): TestNode {
     const config = { emptyProbeRetries: true };
-    const leader = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 2n, 3n], config }).forceLeader();
+    const leader = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 1n, 1n], config }).forceLeader();
+    leader.propose("x");
     leader.step(heartbeatResponse(leader, 2));
+    if (index < 3n) leader.step(rejection(leader, 2, 3n, index));
     leader.takeMessages();
     return leader;
   }
 
-  test("repeats a probe without its entries, also after new proposals", () => {
-    const leader = probing();
+  test.each([
+    { index: 2n, entries: [] },
+    { index: 3n, entries: [{ index: 4n }] },
+  ])("repeats a probe after $index with only the entry that begins a term", ({ index, entries }) => {
+    const leader = probing(index);
     for (const attempt of [1, 2]) {
       leader.step(heartbeatResponse(leader, 2));
       leader.propose("x");
       expect(leader.takeMessages(), `attempt ${attempt}`).toMatchObject([
-        { msgType: MessageType.MsgAppend, index: 3n, logTerm: 3n, entries: [] },
+        { msgType: MessageType.MsgAppend, index, logTerm: 1n, entries },
       ]);
     }
   });
 
   test.each([
-    { reaction: "accepts", respond: (leader: TestNode) => ack(leader, 2, 3n), sent: [4n] },
-    { reaction: "rejects", respond: (leader: TestNode) => rejection(leader, 2, 3n, 1n), sent: [2n, 3n, 4n] },
+    { reaction: "accepts", respond: (leader: TestNode) => ack(leader, 2, 2n), sent: [3n, 4n, 5n] },
+    {
+      reaction: "rejects",
+      respond: (leader: TestNode) => rejection(leader, 2, 2n, 1n),
+      sent: [2n, 3n, 4n, 5n],
+    },
   ])("gets the entries of a lost probe sent once if the peer $reaction its retries", ({ respond, sent }) => {
     const leader = probing();
     leader.step(heartbeatResponse(leader, 2));
