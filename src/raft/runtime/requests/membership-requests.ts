@@ -42,12 +42,12 @@ export async function changeMembership(
   checkChange(context, change, options);
   const startedMs = context.clock.nowMs();
   await knowEarlierChanges(context, options);
-  if (options?.handOver === true) {
-    const voters = votersAfter(change, checkChange(context, change, options));
-    await transferBeforeRemoval(context, voters, remaining(context, options, startedMs));
-  }
+  const voters = options?.handOver === true && votersAfter(change, checkChange(context, change, options));
+  const hasFailed =
+    voters && (await transferBeforeRemoval(context, voters, remaining(context, options, startedMs)));
   // Check again after the last wait. A member may have gone silent meanwhile, which is also why transfers fail.
   const membership = checkChange(context, change, options);
+  if (hasFailed && options?.force !== true) requireOldMajority(context.peers, voters);
   const { requests, settings } = context;
   // 16 random bytes make the request unique.
   const requestId = Uint8Array.from({ length: 16 }, () => settings.randomInt(0, 256));
@@ -112,15 +112,18 @@ function checkChange(
   return membership;
 }
 
-/** @throws RaftNodeError `notLeader` if leadership has moved, `proposalDropped` if it has not and this node must not leave as leader */
+/**
+ * Resolves with whether a transfer was needed, and has failed.
+ * @throws RaftNodeError `notLeader` if leadership has moved to another of these voters
+ */
 async function transferBeforeRemoval(
   context: MembershipRequestContext,
   voters: ReadonlySet<NodeId>,
   options: OptionsWithDeadline,
-): Promise<void> {
+): Promise<boolean> {
   const { peers, logger, settings } = context;
   const { id: self } = context.options;
-  if (voters.has(self)) return;
+  if (voters.has(self)) return false;
   const { progress = [], firstIndex } = context.coreStatus();
   const candidates = progress.filter(
     ({ id }) => voters.has(id) && isVoter(peers.membership, id) && peers.isActive(id),
@@ -132,13 +135,13 @@ async function transferBeforeRemoval(
       await transferLeadership(context, successor, { ...plainOptions(options), deadlineMs });
     } catch (error) {
       // The proposal fails in the same way, and its error says that nothing was changed.
-      if (error instanceof RaftNodeError && ["aborted", "invalidArgument"].includes(error.code)) return;
+      if (error instanceof RaftNodeError && ["aborted", "invalidArgument"].includes(error.code)) return false;
       logger.warn({ error }, "leadership was not transferred before this node leaves the group");
       context.abortTransfer(successor);
     }
   }
   if (!context.isLeader) throw notLeader(context.leaderId);
-  if (options.force !== true) requireOldMajority(peers, voters);
+  return true;
 }
 
 /**
