@@ -284,7 +284,9 @@ function codeOf(path: string, language: string): string {
 
 function linksOf(path: string): string[] {
   if (!path.endsWith(".md")) return [];
-  const links = [...readText(path).matchAll(/\]\(([^):#]+)(?:#[^)]*)?\)/g)];
+  // Go's generics look like links.
+  const prose = readText(path).replaceAll(/^```go$.*?^```$/gms, "");
+  const links = [...prose.matchAll(/\]\(([^):#]+)(?:#[^)]*)?\)/g)];
   return links.map(([, link = ""]) => posix.join(posix.dirname(path), link));
 }
 

@@ -13,7 +13,7 @@ export interface PeerDialer {
   neverSent(error: unknown): boolean;
 }
 
-/** @internal A second connection to an address, which may lead to another node. It needs either `adopt` or `close`. */
+/** A second connection to an address, which may lead to another node. It needs either `adopt` or `close`. */
 export interface CandidateConnection {
   readonly transport: Transport;
   /** Makes later calls to the address use this connection. Those in flight finish on the old ones. */
@@ -21,7 +21,7 @@ export interface CandidateConnection {
   close(): void;
 }
 
-/** @internal A connection is `closed` once it takes no new calls, as after GOAWAY. It then sends no PINGs either. */
+/** A connection is `closed` once it takes no new calls, as after GOAWAY. It then sends no PINGs either. */
 export type ConnectionListener = (connection: { readonly closed: boolean }) => void;
 
 /** @internal Set on a stream whose caller needs to know its connection. */
