@@ -29,7 +29,7 @@ export interface TransportLimits extends RpcLimits {
   readonly maxQueuedControlMessages: number;
   /** Maximum queued heartbeats of one group to a peer. A newer heartbeat supersedes an older one. Default 4. */
   readonly maxQueuedHeartbeats: number;
-  /** The envelopes in flight to a peer fail if it confirms none of them for this long. Default 5,000. */
+  /** The envelopes in flight to a peer fail if it confirms none of them for this long, and no write to it advances. Default 5,000. */
   readonly envelopeDeadlineMs: number;
   /**
    * The size of the chunks in which a snapshot is sent, at most `maxMessageBytes`. They exceed 256 KiB only once the transfer has

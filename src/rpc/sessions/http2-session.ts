@@ -37,6 +37,7 @@ import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
 import { PatientCalls, type SilenceListener } from "./patient-calls.js";
 import { type Proof, sharedResolver } from "./resolver.js";
 import { destroySoon } from "./safe-resets.js";
+import { unsentBytesOf } from "./write-progress.js";
 
 export type Http2SessionLimits = Pick<
   RpcLimits,
@@ -142,6 +143,11 @@ export class Http2Session {
   /** Identifies the session that new calls use, if there is one. It changes with every reconnect. */
   get connection(): object | undefined {
     return this.#current();
+  }
+
+  /** @internal The bytes of the current session's pending write. */
+  get unsentBytes(): number {
+    return unsentBytesOf(this.#current());
   }
 
   /**

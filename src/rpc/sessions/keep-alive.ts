@@ -5,6 +5,7 @@
 import type { ClientHttp2Session } from "node:http2";
 import type { Cancel, Clock } from "../../util/clock.js";
 import type { RpcLimits } from "../limits.js";
+import { hasWriteAdvanced, unsentBytesOf } from "./write-progress.js";
 
 export interface KeepAliveOptions {
   readonly clock: Clock;
@@ -21,8 +22,8 @@ const RESTING_INTERVALS = 6;
 /** The slowest link that uploads allow for: 1 Mbit/s. */
 const SLOW_LINK_BYTES_PER_MS = 125;
 
-/** A session measures its round trip each time it has carried this much, but at most once in each interval. */
-const MEASURED_BYTES = 256 * 1024;
+/** A session that has carried this much since its last PING sends another one, to measure its round trip. */
+const BUSY_BYTES = 256 * 1024;
 const MAX_ROUND_TRIP_MS = 5_000;
 
 export class KeepAlive {
@@ -33,8 +34,10 @@ export class KeepAlive {
   /** The bytes that were written before the last acknowledged PING, and have therefore arrived. */
   #deliveredBytes = 0;
   #roundTripMs = 0;
-  /** The bytes in both directions at which the next measurement is due. It is infinite during one. */
-  #measureAtBytes = MEASURED_BYTES;
+  /** The bytes in both directions when the last PING was sent. */
+  #bytesAtPing = 0;
+  /** When the PINGs in flight were sent, oldest first. */
+  readonly #sentMs: number[] = [];
 
   constructor(
     private readonly session: ClientHttp2Session,
@@ -62,47 +65,57 @@ export class KeepAlive {
       return;
     }
     const intervals = isAtRest?.() === true ? RESTING_INTERVALS : 1;
-    const sentMs = clock.nowMs();
-    if (sentMs - this.#receivedAtMs < intervals * limits.pingIntervalMs) {
-      this.#measureIfDue();
+    if (clock.nowMs() - this.#receivedAtMs < intervals * limits.pingIntervalMs) {
+      if (this.#sentMs.length === 0 && this.#bytes - this.#bytesAtPing >= BUSY_BYTES) this.#ping();
       return;
     }
     const writtenBytes = carriesUploads === true ? this.session.socket.bytesWritten : 0;
     // Flow control limits how much of an upload can be in flight.
     const aheadBytes = Math.min(writtenBytes - this.#deliveredBytes, limits.streamWindowBytes);
-    this.#wait(limits.pingTimeoutMs + this.#roundTripMs + Math.floor(aheadBytes / SLOW_LINK_BYTES_PER_MS));
-    this.session.ping((error) => {
+    this.#wait(limits.pingTimeoutMs + Math.floor(aheadBytes / SLOW_LINK_BYTES_PER_MS));
+    this.#ping((error) => {
       this.#stopWaiting();
+      if (error === null) this.#deliveredBytes = writtenBytes;
+    });
+  }
+
+  get #bytes(): number {
+    const { bytesRead, bytesWritten } = this.session.socket;
+    return bytesRead + bytesWritten;
+  }
+
+  #ping(onEnd?: (error: Error | null) => void): void {
+    const { clock } = this.options;
+    const isBusy = this.#bytes - this.#bytesAtPing >= BUSY_BYTES;
+    const sentMs = clock.nowMs();
+    this.#bytesAtPing = this.#bytes;
+    this.#sentMs.push(sentMs);
+    this.session.ping((error) => {
+      this.#sentMs.shift();
+      onEnd?.(error);
       if (error !== null) return;
-      this.#deliveredBytes = writtenBytes;
-      // A late response after silence may come from a busy peer, so it can only show that the queue has gone.
-      this.#roundTripMs = Math.min(this.#roundTripMs, Math.round(clock.nowMs() - sentMs));
+      // Without much data, a late response comes from a slow peer rather than from a queue.
+      const measuredMs = clock.nowMs() - sentMs;
+      this.#roundTripMs = isBusy ? measuredMs : Math.min(this.#roundTripMs, measuredMs);
       this.dataReceived();
     });
   }
 
-  #measureIfDue(): void {
-    const { clock } = this.options;
-    const { bytesRead, bytesWritten } = this.session.socket;
-    if (bytesRead + bytesWritten < this.#measureAtBytes) return;
-    this.#measureAtBytes = Number.POSITIVE_INFINITY;
-    const sentMs = clock.nowMs();
-    this.session.ping((error) => {
-      if (error !== null) return;
-      this.#roundTripMs = Math.min(Math.round(clock.nowMs() - sentMs), MAX_ROUND_TRIP_MS);
-      this.#measureAtBytes = bytesRead + bytesWritten + MEASURED_BYTES;
-    });
-  }
-
-  #wait(timeoutMs: number): void {
+  #wait(baseMs: number): void {
     const { clock } = this.options;
     const receivedAtMs = this.#receivedAtMs;
+    const unsentBytes = unsentBytesOf(this.session);
+    // Data that has overtaken a response shows the queue before that response does.
+    const overtakenMs = receivedAtMs - (this.#sentMs[0] ?? receivedAtMs);
+    const timeoutMs =
+      baseMs + Math.round(Math.min(Math.max(this.#roundTripMs, overtakenMs), MAX_ROUND_TRIP_MS));
     const cancel = clock.after(timeoutMs, () => {
       // After a stall of this process, the acknowledgement may be waiting in the socket, and must be read first.
       clock.soon(() => {
         if (this.#cancelTimeout !== cancel) return;
-        if (this.#receivedAtMs === receivedAtMs) this.onSilence(timeoutMs);
-        else this.#wait(timeoutMs);
+        const isWriting = hasWriteAdvanced(unsentBytes, unsentBytesOf(this.session));
+        if (this.#receivedAtMs === receivedAtMs && !isWriting) this.onSilence(timeoutMs);
+        else this.#wait(baseMs);
       });
     });
     this.#cancelTimeout = cancel;

@@ -11,6 +11,8 @@ export interface StreamSource {
   isCurrent(stream: ClientHttp2Stream): boolean;
   /** Identifies the session that new calls use, if there is one. It changes with every reconnect. */
   readonly connection: object | undefined;
+  /** @internal The bytes of the connection's pending write. Default 0. */
+  readonly unsentBytes?: number;
 }
 
 export function noResponse({ rstCode }: ClientHttp2Stream): TransportError {

@@ -16,6 +16,7 @@ import {
   sessionWithManualClock,
 } from "../support/scripted-server.js";
 
+const MIB = 1024 * 1024;
 const SLOW_LINK_MS = 5_000;
 const RESTARTED = new TransportError("killed", "the peer restarted");
 
@@ -321,6 +322,31 @@ describe("a ready session", () => {
       expect(session.state).toBe("backingOff");
     },
   );
+
+  it("stays open while its peer reads a large write slowly, and fails when that stops", async () => {
+    // SETTINGS and WINDOW_UPDATE, which both allow 1 GiB.
+    const preface = Buffer.from("000006040000000000000440000000" + "00000408000000000040000000", "hex");
+    const sockets: Socket[] = [];
+    const server = await rawServer((socket) => sockets.push(socket.pause()) && socket.write(preface));
+    onTestFinished(() => server.close());
+    const { clock, session } = sessionWithManualClock(server.port);
+    const stream = (await session.request("POST", "/any", {})).on("error", () => {});
+    stream.write(Buffer.alloc(100 * MIB));
+    const connection = stream.session ?? expect.fail();
+    await expectSoon(clock, () => connection.socket.bytesWritten).toBeGreaterThan(100 * MIB);
+    /** Reads more than the kernels' buffers hold. */
+    const readMore = async (socket: Socket): Promise<void> => {
+      for (const end = socket.bytesRead + 20 * MIB; socket.bytesRead < end; )
+        if (socket.read() === null) await once(socket, "readable");
+    };
+    await clock.advance(LIMITS.pingIntervalMs);
+    for (const round of [1, 2]) {
+      await readMore(sockets[0] ?? expect.fail());
+      await clock.advance(LIMITS.pingTimeoutMs);
+      expect(session.state, `round ${round}`).toBe("ready");
+    }
+    await expect.poll(() => clock.advance(LIMITS.pingTimeoutMs).then(() => session.state)).toBe("backingOff");
+  });
 
   it("increases its backoff from a freezing peer until a call gets a response", async () => {
     const { wire, clock, session, request, stream } = await open();

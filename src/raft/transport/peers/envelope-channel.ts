@@ -8,6 +8,7 @@
 //
 // The channel changes carriers only while nothing is in flight, so that no envelope overtakes another. See docs/internals/decisions/0040.
 
+import { hasWriteAdvanced } from "../../../rpc/sessions/write-progress.js";
 import { TransportError } from "../../../rpc/transport-errors.js";
 import type { Cancel } from "../../runtime/ports.js";
 import { type Carrier, type Envelope, failAll, type RequestHeaders } from "../carriers/carrier.js";
@@ -45,6 +46,8 @@ interface Busy {
   headers: RequestHeaders;
   /** The time without an outcome. It is counted in ticks, so that a stall of this process does not count. */
   silentMs: number;
+  /** The connection's unsent bytes at the last tick. */
+  unsentBytes: number;
 }
 
 const TICK_MS = 200;
@@ -150,7 +153,8 @@ export class EnvelopeChannel implements Channel {
   #startTicks(headers: RequestHeaders): Busy {
     const { clock, limits } = this.link;
     const tickMs = Math.min(TICK_MS, limits.envelopeDeadlineMs / 8);
-    return { kind: "busy", headers, silentMs: 0, stopTicks: clock.every(tickMs, () => this.#tick(tickMs)) };
+    const stopTicks = clock.every(tickMs, () => this.#tick(tickMs));
+    return { kind: "busy", headers, silentMs: 0, unsentBytes: 0, stopTicks };
   }
 
   #tick(tickMs: number): void {
@@ -158,6 +162,9 @@ export class EnvelopeChannel implements Channel {
     this.#stopTicksIfIdle();
     if (this.#state.kind === "idle") return;
     const { envelopeDeadlineMs } = this.link.limits;
+    const { unsentBytes = 0 } = this.link.source;
+    if (hasWriteAdvanced(this.#state.unsentBytes, unsentBytes)) this.#state.silentMs = 0;
+    this.#state.unsentBytes = unsentBytes;
     this.#state.silentMs += tickMs;
     if (this.#state.silentMs <= envelopeDeadlineMs) return;
     const error = new TransportError("deadline", `no response within ${envelopeDeadlineMs} ms`);

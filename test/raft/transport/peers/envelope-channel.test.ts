@@ -187,6 +187,18 @@ describe("a stream", () => {
     expect({ calls: calls(), frames: frames() }).toEqual({ calls: ["1"], frames: ["? 2?"] });
   });
 
+  test("waits for a confirmation while a write advances, and fails when that stops", async () => {
+    const { source, clock, outcomes, send } = await streaming();
+    await send(1);
+    for (let unsentBytes = 10; unsentBytes > 0; unsentBytes -= 1) {
+      Object.assign(source, { unsentBytes });
+      await clock.advance(4_000);
+    }
+    expect(outcomes).toEqual([]);
+    await clock.advance(1_400);
+    expect(outcomes).toEqual(["1 deadline"]);
+  });
+
   test("fails only the envelopes for which the credentials cannot be read", async () => {
     const { credentials, outcomes, send, respond } = await streaming();
     await send(1);
