@@ -143,6 +143,10 @@ function installCurrentPackage(release) {
   linkDependencies(release);
   // Without scripts, packing cannot build the release's sources again.
   writeJson(release, "package.json", { ...readJson(root, "package.json"), scripts: {} });
+  // The release's own scripts would do the same, and later tests would then run its code instead of this build.
+  const alreadyBuilt = `export const isFresh = () => true;
+export const ensureBuilt = async () => ({ built: false, message: "dist/ is up to date" });`;
+  writeFileSync(join(release, "scripts/ensure-built.mjs"), alreadyBuilt);
   // Without paths, `raft-node` resolves through the `exports` of package.json.
   const { compilerOptions } = readJson(release, "tsconfig.json");
   writeJson(release, "tsconfig.json", {
