@@ -39,7 +39,7 @@ export const MUTANTS: Readonly<Record<string, Mutant>> = {
     violates: "durability",
   },
   "a heartbeat response does not resume replication": {
-    find: 'if (lacksSomething || progress.state === "Probe") sendAppend(raft, message.from);',
+    find: 'if (lacksSomething || progress.state === "Probe") sendAppend(raft, to);',
     replace: "",
     scenario: "a write with two faults",
     violates: "recovery",
