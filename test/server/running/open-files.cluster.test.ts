@@ -12,11 +12,13 @@ const SCRIPT = `
   await files.check();
   const before = files.view;
   const opened = [];
-  try {
-    for (;;) opened.push(openSync("/dev/null"));
-  } catch {}
-  await files.check();
-  await files.check();
+  // Node.js may still be closing a file of its own, so each check follows a new attempt to use up all descriptors.
+  for (let round = 0; round < 5; round += 1) {
+    try {
+      for (;;) opened.push(openSync("/dev/null"));
+    } catch {}
+    await files.check();
+  }
   const full = files.view;
   for (const file of opened) closeSync(file);
   await files.check();
