@@ -116,17 +116,17 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
   declare readonly ownState: OwnState;
   /** The version of the machine in this program. */
   readonly version: number;
-  /** The first version in which this definition applies. Before it, `previous` does. For this package's own use. */
+  /** The first version in which this definition applies. Before it, `previous` does. Only this package uses it. */
   readonly since: number;
   readonly previous: Machine | undefined;
-  /** For this package's own use. */
+  /** Only this package uses it. */
   readonly migrate: Migrate | undefined;
-  /** For this package's own use. */
+  /** Only this package uses it. */
   readonly commands: ReadonlyMap<string, CompiledCommand>;
-  /** For this package's own use. */
+  /** Only this package uses it. */
   readonly queries: ReadonlyMap<string, Query>;
   readonly changeHistory: ChangeHistoryLimits;
-  /** For this package's own use. */
+  /** Only this package uses it. */
   readonly storage: StateStorage;
 
   /** @deprecated Use `openMachine`. */
@@ -141,7 +141,7 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
   };
 
   /**
-   * For this package's own use.
+   * Only this package uses it.
    * @param storage passing a function, such as `openBackend`, is deprecated
    * @throws TypeError naming what is wrong with the definition
    */
@@ -175,24 +175,24 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
     return this.storage.database !== undefined;
   }
 
-  /** Whether it is a database without `previous`, which cannot apply the entries of other kinds of machine. For this package's own use. */
+  /** Whether it is a database without `previous`, which cannot apply the entries of other kinds of machine. Only this package uses it. */
   get isOnlyDatabase(): boolean {
     return this.isDatabase && this.previous === undefined;
   }
 
-  /** Returns the definition that follows one of the previous ones. For this package's own use. */
+  /** Returns the definition that follows one of the previous ones. Only this package uses it. */
   after(definition: Machine): Machine {
     return this.previous === undefined || this.previous === definition
       ? this
       : this.previous.after(definition);
   }
 
-  /** Returns the definition that applies while this version is enabled. For this package's own use. */
+  /** Returns the definition that applies while this version is enabled. Only this package uses it. */
   at(version: number): Machine {
     return version < this.since && this.previous !== undefined ? this.previous.at(version) : this;
   }
 
-  /** Returns the newest definition of a command, even if a migration has removed it. For this package's own use. */
+  /** Returns the newest definition of a command, even if a migration has removed it. Only this package uses it. */
   findCommand(name: string): CompiledCommand | undefined {
     return this.commands.get(name) ?? this.previous?.findCommand(name);
   }

@@ -41,15 +41,15 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   readonly evaluatesWhenFull = true;
   readonly evaluate: StateMachine["evaluate"];
   readonly commandFormats: CommandFormats | undefined;
-  /** For this package's own use. */
+  /** Only this package uses it. */
   readonly clock: SliceClock;
-  /** For this package's own use. */
+  /** Only this package uses it. */
   readonly feeds: OpenFeeds = new OpenFeeds(this);
-  /** Undefined if the machine replicates commands. For this package's own use. */
+  /** Undefined if the machine replicates commands. Only this package uses it. */
   readonly database: Database | undefined;
-  /** The failures of the `whileLeader` tasks of this replica. For this package's own use. */
+  /** The failures of the `whileLeader` tasks of this replica. Only this package uses it. */
   readonly leaderTasks = new TaskHealth();
-  /** Resolves if the log lacks the initial values of the state, so that a snapshot should save it. For this package's own use. */
+  /** Resolves if the log lacks the initial values of the state, so that a snapshot should save it. Only this package uses it. */
   readonly needsSnapshot: Promise<void>;
   /** @internal */
   readonly engine: Engine;
@@ -161,7 +161,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     );
   }
 
-  /** Runs a query, and returns a copy of its result. For this package's own use. */
+  /** Runs a query, and returns a copy of its result. Only this package uses it. */
   runQuery<Result>(query: (state: unknown) => Result): Result {
     const backend = this.#backend;
     return backend.runQuery === undefined ? copyResult(this.#queryTables(query)) : backend.runQuery(query);
@@ -261,7 +261,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return (this.engine.status?.applyProgress ?? 0) + this.feeds.waits;
   }
 
-  /** An embedded node sets it. Without it, applying a command reads no clock. For this package's own use. */
+  /** An embedded node sets it. Without it, applying a command reads no clock. Only this package uses it. */
   get commandMetrics(): Pick<CommandMetrics, "measure" | "record"> | undefined {
     return this.#context.metrics;
   }
@@ -270,14 +270,14 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#context.metrics = metrics;
   }
 
-  /** The part of the replicated state that belongs to the library. For this package's own use. */
+  /** The part of the replicated state that belongs to the library. Only this package uses it. */
   get ledger(): Readonly<
     Pick<Ledger, "format" | "nowMs" | "isBlank" | "isDatabase" | "isNewDatabase" | "findKey" | "knows">
   > {
     return this.#backend.ledger;
   }
 
-  /** A migration replaces it together with the state. For this package's own use. */
+  /** A migration replaces it together with the state. Only this package uses it. */
   get history(): ChangeHistory {
     return this.#backend.history;
   }
@@ -298,18 +298,18 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   /**
    * Whether the state has had a table or a top-level field that only other releases declare, since it was opened.
-   * For this package's own use.
+   * Only this package uses it.
    */
   get hadUndeclaredNames(): boolean {
     return this.engine.status?.hadUndeclaredNames === true;
   }
 
-  /** Whether a setup entry of this format would change anything. For this package's own use. */
+  /** Whether a setup entry of this format would change anything. Only this package uses it. */
   needsSetup(format: number): boolean {
     return needsSetup(this.#backend, format);
   }
 
-  /** Returns the entry that enables a format and records the initial state. `createReplica` proposes it. For this package's own use. */
+  /** Returns the entry that enables a format and records the initial state. `createReplica` proposes it. Only this package uses it. */
   setupEntry(format: number, withValues: boolean): Uint8Array {
     return setupEntry(this.#backend, format, withValues);
   }

@@ -58,7 +58,7 @@ const REFUSALS: ReadonlySet<string> = new Set(["invalidArgument", "permissionDen
 
 /** A lock that is held, or an election that was won. */
 export class Lock implements AsyncDisposable {
-  /** For this package's own use. Programs call `lock` or `campaign`. */
+  /** Only this package uses it. Programs call `lock` or `campaign`. */
   constructor(
     /** The holder's key in the store. */
     readonly key: string,

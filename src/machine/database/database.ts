@@ -7,23 +7,23 @@ import { type Catalog, EMPTY_CATALOG } from "./catalog.js";
 import type { LeaseCountdowns } from "./lease-rows.js";
 import type { SlowHandlers } from "./slow-handlers.js";
 
-/** For this package's own use, with all of its members. Programs reach a database through their replica. */
+/** Only this package uses it, with all of its members. Programs reach a database through their replica. */
 export class Database {
-  /** False until the log has made the state a database. Before that, it is blank or belongs to `previous`. For this package's own use. */
+  /** False until the log has made the state a database. Before that, it is blank or belongs to `previous`. Only this package uses it. */
   isActive = false;
-  /** The catalog of the applied state. For this package's own use. */
+  /** The catalog of the applied state. Only this package uses it. */
   catalog: Catalog = EMPTY_CATALOG;
-  /** Counts the rows that this node's handlers have inserted where a build or a backfill has yet to go. For this package's own use. */
+  /** Counts the rows that this node's handlers have inserted where a build or a backfill has yet to go. Only this package uses it. */
   insertedAhead = 0;
-  /** Whether the state still belongs to the machine that the definition names as `previous`. For this package's own use. */
+  /** Whether the state still belongs to the machine that the definition names as `previous`. Only this package uses it. */
   needsMoveIn = false;
-  /** Whether this node, or a new member that gets its log, could still apply a command of `previous`. For this package's own use. */
+  /** Whether this node, or a new member that gets its log, could still apply a command of `previous`. Only this package uses it. */
   needsPrevious = false;
-  /** Whether the format that unique indexes and `nulls: "first"` need is enabled. For this package's own use. */
+  /** Whether the format that unique indexes and `nulls: "first"` need is enabled. Only this package uses it. */
   allowsIndexOptions = false;
   /**
    * Defined during this node's first attempt to enable that format. Commands wait for it, so that none escapes a unique index.
-   * For this package's own use.
+   * Only this package uses it.
    */
   hold: Promise<void> | undefined;
   /** @internal Defined while this node leads a database with leases. */

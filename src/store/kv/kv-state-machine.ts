@@ -214,32 +214,32 @@ export class KvStateMachine implements StateMachine {
     return this.#writes.commitDuration.view();
   }
 
-  /** A read-only view of the leases. For this package's own use. */
+  /** A read-only view of the leases. Only this package uses it. */
   get leases(): LeaseReader {
     return this.#state.leases;
   }
 
-  /** A read-only view of the sessions. For this package's own use. */
+  /** A read-only view of the sessions. Only this package uses it. */
   get sessions(): Pick<KvSessions, "admit"> {
     return this.#state.sessions;
   }
 
-  /** A read-only view of the users and roles. For this package's own use. */
+  /** A read-only view of the users and roles. Only this package uses it. */
   get auth(): Pick<KvAuth, "state" | "user" | "spaceProblem" | "onChange"> {
     return this.#state.auth;
   }
 
-  /** A read-only view of the members' records. For this package's own use. */
+  /** A read-only view of the members' records. Only this package uses it. */
   get members(): Pick<KvMembers, "records" | "get"> {
     return this.#state.members;
   }
 
-  /** Which revision the store had at certain times. For this package's own use. */
+  /** Which revision the store had at certain times. Only this package uses it. */
   get revisionTimes(): readonly KvRevisionTime[] {
     return this.#state.revisionTimes.marks;
   }
 
-  /** The history of changes. Callers must not modify it. For this package's own use. */
+  /** The history of changes. Callers must not modify it. Only this package uses it. */
   get history(): KvHistory {
     return this.#state.history;
   }

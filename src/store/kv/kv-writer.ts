@@ -68,7 +68,7 @@ export interface KvWriterOptions {
 
 /** Create only one per node, because two would let each other's leases expire. */
 export class KvWriter {
-  /** For this package's own use. */
+  /** Only this package uses it. */
   readonly lessor: Lessor;
   readonly #options: KvWriterOptions;
 
