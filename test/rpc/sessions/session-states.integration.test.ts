@@ -291,13 +291,14 @@ describe("a ready session", () => {
   });
 
   it.each([
-    { roundTripMs: 0, isIdleAfterwards: false, allowanceMs: 0 },
-    { roundTripMs: 3_000, isIdleAfterwards: false, allowanceMs: 3_000 },
-    { roundTripMs: 8_000, isIdleAfterwards: false, allowanceMs: 5_000 },
-    { roundTripMs: 3_000, isIdleAfterwards: true, allowanceMs: 0 },
+    { queuedMs: 0, outcome: "is acknowledged", allowanceMs: 0 },
+    { queuedMs: 3_000, outcome: "is acknowledged", allowanceMs: 3_000 },
+    { queuedMs: 8_000, outcome: "is acknowledged", allowanceMs: 5_000 },
+    { queuedMs: 3_000, outcome: "is still in flight", allowanceMs: 3_000 },
+    { queuedMs: 3_000, outcome: "is followed by a quick one", allowanceMs: 0 },
   ])(
-    "waits $allowanceMs ms longer for a PING after a download with a round trip of $roundTripMs ms (idle afterwards: $isIdleAfterwards)",
-    async ({ roundTripMs, isIdleAfterwards, allowanceMs }) => {
+    "waits $allowanceMs ms longer if a PING was queued behind a download for $queuedMs ms, and $outcome",
+    async ({ queuedMs, outcome, allowanceMs }) => {
       const { wire, clock, session, stream } = await open();
       const connection = stream.here.session ?? expect.fail();
       // PINGs are acknowledged in order, so this also waits for that of the session.
@@ -306,14 +307,17 @@ describe("a ready session", () => {
       stream.there.end(Buffer.alloc(300_000));
       await once(stream.here.resume(), "end");
       wire.freeze();
-      for (let ms = 0; ms < LIMITS.pingIntervalMs + roundTripMs; ms += LIMITS.pingIntervalMs / 2) {
+      for (let ms = 0; ms < LIMITS.pingIntervalMs + queuedMs; ms += LIMITS.pingIntervalMs / 2) {
         session.notifyResponseByteRead(stream.here);
         await clock.advance(LIMITS.pingIntervalMs / 2);
       }
-      wire.thaw();
-      await roundTrip();
+      if (outcome !== "is still in flight") {
+        wire.thaw();
+        await roundTrip();
+      }
       session.notifyResponseByteRead(stream.here);
-      if (isIdleAfterwards) await clock.advance(LIMITS.pingIntervalMs).then(roundTrip);
+      if (outcome === "is followed by a quick one")
+        await clock.advance(LIMITS.pingIntervalMs).then(roundTrip);
 
       wire.freeze();
       await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs + allowanceMs - 1);
