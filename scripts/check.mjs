@@ -1,5 +1,5 @@
-// `npm run check` runs all checks, or the named steps, without changing any source. CI runs it too. The steps run one at a time, and
-// also after a failure, so that one run shows everything that needs fixing. The last line gives the totals.
+// `npm run check` runs all checks, or the named steps, without changing any source. CI runs it too. The steps also run after a failure,
+// so that one run shows everything that needs fixing. The last line gives the totals.
 
 import { existsSync, mkdtempSync, readFileSync, realpathSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -17,7 +17,11 @@ const ARCHIVE_TESTS = "test/e2e/package.e2e.test.ts";
 const newestNode = lazily(() => withNewestNode(CHECKOUT, scratch));
 const newestConnect = lazily(async () => withNewestConnect(await newestNode(), scratch, flags));
 
-/** Each step runs an npm script, or only some of its `paths` and `titles`. Without `prepare`, it uses this checkout and this Node.js. */
+/**
+ * Each step runs an npm script, or only some of its `paths` and `titles`. Without `prepare`, it uses this checkout and this Node.js.
+ * Tests with real clocks leave the cores idle while they wait. A step that needs no real clock can use that time: it starts in the
+ * background with the step that `beside` names, if that is selected too.
+ */
 const TEST_STEPS = {
   test: { script: "test" },
   smoke: {
@@ -27,20 +31,25 @@ const TEST_STEPS = {
   },
   rpc: { script: "test:cluster", paths: ["test/rpc/", "test/client/", "test/protocol/"] },
   // An installation from git takes minutes, and the step e2e makes one.
-  archive: { script: "test:e2e", paths: [ARCHIVE_TESTS], titles: ["^(?!.*from git)"] },
+  archive: { script: "test:e2e", paths: [ARCHIVE_TESTS], titles: ["^(?!.*from git)"], beside: "rpc" },
   "test-newest": { script: "test", prepare: newestConnect },
   cluster: { script: "test:cluster", prepare: newestConnect },
   e2e: { script: "test:e2e", prepare: newestConnect },
   browser: { script: "test:browser", prepare: newestConnect, mayAllSkip: !process.env.CHROMIUM },
   // The image runs the newest Node.js with the Connect of the lock file, which the released command has bundled.
   long: { script: "test:long", prepare: newestNode },
-  search: { script: "test:search", prepare: newestNode },
+  search: { script: "test:search", prepare: newestNode, beside: "e2e" },
 };
 
 /** `run` resolves with the numbers of passed and skipped tests, and a description of each failure. */
 const STEPS = [
   ...STATIC_CHECKS.map(([title, check]) => stepOf("static", title, check)),
-  ...Object.keys(TEST_STEPS).map((name) => ({ name, title: name, run: () => runTests(name) })),
+  ...Object.entries(TEST_STEPS).map(([name, { beside }]) => ({
+    name,
+    title: name,
+    beside,
+    run: (backgroundLog) => runTests(name, backgroundLog),
+  })),
   stepOf("release", "release", checkLastRelease),
 ];
 const NAMES = [...new Set(STEPS.map(({ name }) => name))];
@@ -77,8 +86,7 @@ async function runAll() {
     console.error("The dependencies are not installed: run `npm ci` first.");
     return 1;
   }
-  const results = [];
-  for (const step of STEPS) if (names.includes(step.name)) results.push(await runStep(step));
+  const results = await runSteps(STEPS.filter(({ name }) => names.includes(name)));
   console.log("\n=== summary");
   for (const { title, verdict, details } of results)
     console.log(`${verdict.padEnd(7)} ${title} (${details})`);
@@ -93,18 +101,48 @@ async function runAll() {
   return failures.length === 0 ? 0 : 1;
 }
 
-async function runStep({ title, run }) {
+async function runSteps(steps) {
+  // With `--only`, all steps run the same files.
+  const inBackground = steps.filter(({ beside }) => names.includes(beside) && !flags.only);
+  const results = [];
+  const started = [];
+  for (const step of steps.filter((step) => !inBackground.includes(step))) {
+    started.push(...inBackground.filter(({ beside }) => beside === step.name).map(startInBackground));
+    results.push(await printStep(step.title, () => runStep(step)));
+  }
+  for (const { title, finish } of started) results.push(await printStep(title, finish));
+  return results;
+}
+
+/** `finish` waits for the step, and prints its output in one piece. */
+function startInBackground(step) {
+  const title = `${step.title}, in the background`;
+  const log = join(scratch, `${step.name}.log`);
+  const running = runStep({ ...step, title }, log);
+  const finish = async () => {
+    const result = await running;
+    if (existsSync(log)) console.log(readFileSync(log, "utf8"));
+    return result;
+  };
+  return { title, finish };
+}
+
+async function printStep(title, run) {
   console.log(`\n=== ${title}`);
+  const result = await run();
+  console.log(`=== ${title}: ${result.verdict} (${result.details})`);
+  return result;
+}
+
+async function runStep({ title, run }, backgroundLog) {
   const startedAt = performance.now();
-  const outcome = await run().catch((error) => {
+  const outcome = await run(backgroundLog).catch((error) => {
     console.error(error);
     return { passed: 0, skipped: 0, failures: [error.message] };
   });
   const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
   const details = [`${seconds} s`, outcome.versions].filter(Boolean).join(", ");
-  const verdict = verdictOf(outcome);
-  console.log(`=== ${title}: ${verdict} (${details})`);
-  return { ...outcome, title, verdict, details };
+  return { ...outcome, title, verdict: verdictOf(outcome), details };
 }
 
 function verdictOf({ passed, skipped, failures }) {
@@ -126,7 +164,7 @@ function stepOf(name, title, check) {
 }
 
 /** Runs the command of the step's npm script, with a report for the summary. */
-async function runTests(name) {
+async function runTests(name, backgroundLog) {
   const { script, prepare, mayAllSkip, ...selection } = TEST_STEPS[name];
   const { paths = [], titles = [] } = flags.only ? { paths: flags.only } : selection;
   // Vitest ignores a path that matches nothing, as long as another one matches.
@@ -137,7 +175,8 @@ async function runTests(name) {
   const report = join(scratch, `${name}.json`);
   const args = [...scripts[script].split(" ").slice(1), ...paths, ...REPORT_FLAGS, `--outputFile=${report}`];
   if (titles.length > 0) args.push(`--testNamePattern=${titles.join("|")}`);
-  const succeeded = await runTool("vitest/vitest.mjs", args, { setup });
+  if (backgroundLog !== undefined) args.push("--no-file-parallelism");
+  const succeeded = await runTool("vitest/vitest.mjs", args, { setup, backgroundLog });
   const { passed, skipped, failures } = readTestReport(report);
   if (failures.length === 0) {
     const least = mayAllSkip ? 0 : Math.max(titles.length, 1);

@@ -2,6 +2,8 @@
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { closeSync, openSync } from "node:fs";
+import { constants, getPriority, setPriority } from "node:os";
 import { delimiter, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
@@ -12,15 +14,26 @@ export const CHECKOUT = {
   path: process.env.PATH ?? "",
 };
 
-/** Returns whether the tool has succeeded. `script` is its path in node_modules. */
-export async function runTool(script, args, { setup = CHECKOUT, cwd = setup.folder } = {}) {
+/** A tool in the background yields to the others, but still gets enough of two busy cores to meet its timeouts. */
+const BACKGROUND_NICENESS = 5;
+
+/**
+ * Returns whether the tool has succeeded. `script` is its path in node_modules. With `backgroundLog`, the tool writes to that
+ * file, and has a lower priority.
+ */
+export async function runTool(script, args, { setup = CHECKOUT, cwd = setup.folder, backgroundLog } = {}) {
   const modules = join(setup.folder, "node_modules");
+  const output = backgroundLog === undefined ? "inherit" : openSync(backgroundLog, "w");
   const child = spawn(setup.node, [join(modules, script), ...args], {
     cwd,
-    stdio: ["ignore", "inherit", "inherit"],
+    stdio: ["ignore", output, output],
     // The compiler is written in Go, and is faster if it collects garbage less often.
     env: { GOGC: "200", ...process.env, PATH: `${join(modules, ".bin")}${delimiter}${setup.path}` },
   });
+  if (backgroundLog !== undefined) {
+    closeSync(output);
+    setPriority(child.pid, Math.min(getPriority() + BACKGROUND_NICENESS, constants.priority.PRIORITY_LOW));
+  }
   const [status] = await once(child, "close");
   return status === 0;
 }
