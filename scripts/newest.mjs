@@ -7,7 +7,7 @@ import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } f
 import { basename, delimiter, join, relative } from "node:path";
 
 /** It is pinned, so that a release of Connect cannot fail CI. The nightly workflow tries later versions. */
-const NEWEST_CONNECT = "2.4.1";
+const NEWEST_CONNECT = "2.4.2";
 const MIN_NODE_OF_NEWEST_CONNECT = 22;
 const CONNECT_PACKAGES = ["@connectrpc/connect", "@connectrpc/connect-node", "@connectrpc/connect-web"];
 const NOT_COPIED = [".git", "coverage", "data", "dist", "reports"];
