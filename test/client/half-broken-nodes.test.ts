@@ -316,13 +316,19 @@ test.each([
   expect([errors, seen.streams]).toEqual([[], streams]);
 });
 
-test("a resumed stream gets a slow response although each of its connections receives GOAWAY", async () => {
+test.each([
+  ["gets a slow response", false],
+  ["gets a slow response after one that repeats its position", true],
+])("a resumed stream %s, although each of its connections receives GOAWAY", async (_, repeatsPosition) => {
   const node = createRouterTransport((router) =>
     router.service(RaftMetricsService, { leader: () => ({ isLeader: true }) }).service(DatabaseService, {
-      async *changes(_request, { signal }) {
-        await delay(systemClock, 7_000, signal);
-        signal.throwIfAborted();
-        yield {};
+      async *changes({ after = 0n }, { signal }) {
+        if (repeatsPosition) yield { index: after };
+        for (let index = after + 1n; index <= 2n; index += 1n) {
+          await delay(systemClock, 7_000, signal);
+          signal.throwIfAborted();
+          yield { index };
+        }
       },
     }),
   );
@@ -336,9 +342,18 @@ test("a resumed stream gets a slow response although each of its connections rec
   const options = { endpoints: [BALANCER] };
   const transport = new FailoverTransport({ ...options, dialer, isBrowser: false }, options);
   onTestFinished(() => transport.close());
-  const responses = resumeStream(createClient(DatabaseService, transport).changes, {}, () => ({}));
-  await durationOf(responses.next());
-  expect(calls).toBe(3);
+  const { changes } = createClient(DatabaseService, transport);
+  const responses = resumeStream(changes, { after: 0n }, ({ index }) => ({ after: index }), {
+    timeoutMs: 60_000,
+  });
+  /** The number of calls that the stream has made when it reaches a position. */
+  const callsAt = new Map<bigint, number>();
+  const read = async (): Promise<void> => {
+    for await (const { index } of responses) if (!callsAt.has(index)) callsAt.set(index, calls);
+  };
+  await durationOf(read());
+  // The stream moves after 2 and 4 seconds, and begins with those times again once it has advanced.
+  expect([callsAt.get(1n), callsAt.get(2n)]).toEqual([3, 6]);
 });
 
 test("a write that must not be repeated stays on a stuck node", async () => {

@@ -126,9 +126,10 @@ export class CallSender {
     origin: StreamOrigin | undefined,
   ): Promise<StreamResponse<I, O>> {
     const { method } = request;
-    const single: MessageInitShape<I>[] = [];
+    const single: MessageShape<I>[] = [];
     if (hasOneRequest(method))
       for await (const message of request.message) single.push(snapshotOf(method.input, message));
+    if (single[0] !== undefined) origin?.noteRequest(method.input, single[0]);
     const send: Send<StreamResponse<I, O>> = async (transport, { timeoutMs, headers }, endpoint) => {
       origin?.sending(this.#nodes);
       call.affinity?.noteAttempt(endpoint);
@@ -163,7 +164,6 @@ export class CallSender {
         // A refusal arrives in place of the first message.
         const first = hasOneRequest(method) ? await messages.next() : undefined;
         stream.canResume = isResumed;
-        if (origin !== undefined) origin.fruitlessMoves = 0;
         if (call.affinity !== undefined) {
           call.affinity.noteStream(endpoint);
           stopWatching();

@@ -91,7 +91,7 @@ export class NodeWatch {
 }
 
 function neededChecks(trouble: NodeTrouble, stream: WatchedStream | undefined): number {
-  // A proxy may close connections more often than a slow stream responds.
+  // A proxy may close connections more often than a slow stream advances.
   const doublings = Math.min(stream?.draining?.origin.fruitlessMoves ?? 0, MAX_DOUBLINGS);
   if (trouble === "draining") return MAX_FAILED_CHECKS * 2 ** doublings;
   // A stuck node has waited before it says so. Only a stream loses something by moving at once.
