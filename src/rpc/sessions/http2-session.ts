@@ -63,7 +63,7 @@ export interface Http2SessionOptions extends KeepAliveOptions, ConnectTimerOptio
   readonly onDisconnect?: (() => void) | undefined;
   /** The connection does not keep the process alive. Default false. */
   readonly unref?: boolean | undefined;
-  /** While it returns true, calls wait for an overdue handshake until the connection is given up. */
+  /** While it returns true, an overdue handshake fails no call. Calls wait for it, and for those that race it. */
   readonly awaitsSlowHandshake?: (() => boolean) | undefined;
 }
 
@@ -119,7 +119,7 @@ export class Http2Session {
   #state: State = IDLE;
   #failuresInARow = 0;
   /** How many more overdue handshakes make way for a new one. */
-  #quickRedials = 0;
+  #quickRedials: number;
   /** The first handshake that has made way. It races the later ones, because the link may only have become slow. */
   #overdue: Connecting | undefined;
   readonly #options: Http2SessionOptions;
@@ -133,6 +133,7 @@ export class Http2Session {
   constructor(options: Http2SessionOptions) {
     this.authority = new URL(options.authority).origin;
     this.#options = options;
+    this.#quickRedials = options.awaitsSlowHandshake === undefined ? 0 : QUICK_REDIALS;
     this.#draining = new DrainingSessions(options);
   }
 
@@ -404,13 +405,15 @@ export class Http2Session {
   }
 
   #becameOverdue(connecting: Connecting, error: TransportError): void {
-    if (this.#options.awaitsSlowHandshake?.() === true) return;
-    connecting.settle(error);
+    const isAwaited = this.#options.awaitsSlowHandshake?.() === true;
+    if (!isAwaited) connecting.settle(error);
     if (this.#quickRedials === 0) return;
     this.#quickRedials -= 1;
     this.#overdue ??= connecting;
-    if (this.#overdue === connecting) this.#enter(this.#backOff(error));
-    else this.#lost(connecting.session, error);
+    this.#enter(isAwaited ? this.#dial() : this.#backOff(error));
+    if (this.#overdue !== connecting) destroySoon(connecting.session, error);
+    // Calls that have not failed now wait for the next handshake.
+    connecting.settle();
   }
 
   /** Gives the overdue handshake up, unless it has won. */

@@ -18,6 +18,7 @@ import {
 
 const MIB = 1024 * 1024;
 const SLOW_LINK_MS = 5_000;
+const EMPTY_SETTINGS = Uint8Array.of(0, 0, 0, 4, 0, 0, 0, 0, 0);
 const RESTARTED = new TransportError("killed", "the peer restarted");
 
 async function end({ here, there }: OpenStream): Promise<void> {
@@ -180,14 +181,13 @@ describe("a session on a slow link", () => {
     ["wins if it completes first", 0],
     ["is closed if the next one completes first", 1],
   ])("keeps an overdue handshake on a link that has been fast, which %s", async (_, winner) => {
-    const emptySettings = Uint8Array.of(0, 0, 0, 4, 0, 0, 0, 0, 0);
     const sockets: Socket[] = [];
     const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
     onTestFinished(() => server.close());
     const { clock, session } = sessionWithManualClock(server.port);
     const fast = session.maxStreams();
     await expectSoon(clock, () => sockets).toHaveLength(1);
-    sockets.pop()?.write(emptySettings);
+    sockets.pop()?.write(EMPTY_SETTINGS);
     await fast;
     session.reset(RESTARTED);
 
@@ -198,7 +198,7 @@ describe("a session on a slow link", () => {
     session.endBackoff();
     const retry = session.maxStreams();
     await expectSoon(clock, () => sockets).toHaveLength(2);
-    sockets[winner]?.write(emptySettings);
+    sockets[winner]?.write(EMPTY_SETTINGS);
     await expectSoon(clock, () => sockets[1 - winner]?.destroyed).toBe(true);
     await retry;
     expect([session.state, sockets[winner]?.destroyed]).toEqual(["ready", false]);
@@ -206,18 +206,31 @@ describe("a session on a slow link", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it("lets a call wait for an overdue handshake if it is told to", async () => {
-    const wire = await wireTo((await scriptedServer()).port);
-    onTestFinished(() => wire.close());
-    wire.freeze();
-    const { clock, session } = sessionWithManualClock(wire.port, { awaitsSlowHandshake: () => true });
-    const streams = session.maxStreams();
-    await expectSoon(clock, () => wire.accepted()).toBe(1);
-    await new Promise((resolve) => setImmediate(resolve));
-    await clock.advance(2 * LIMITS.connectTimeoutMs);
-    wire.thaw();
-    expect(await streams).toBe(100);
-  });
+  it.each([
+    { connections: 2, winner: 0, open: [0, 1] },
+    { connections: 2, winner: 1, open: [0, 1] },
+    { connections: 4, winner: 0, open: [0, 3] },
+    { connections: 4, winner: 3, open: [0, 3] },
+  ])(
+    "lets a call wait while $connections handshakes race two at a time, until number $winner completes",
+    async ({ connections, winner, open }) => {
+      const sockets: Socket[] = [];
+      const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
+      onTestFinished(() => server.close());
+      const { clock, session } = sessionWithManualClock(server.port, { awaitsSlowHandshake: () => true });
+      const openSockets = () => sockets.flatMap(({ destroyed }, at) => (destroyed ? [] : [at]));
+      const call = session.maxStreams();
+      for (let count = 1; count <= connections; count += 1) {
+        if (count > 1) await clock.advance(LIMITS.connectTimeoutMs);
+        await expectSoon(clock, () => sockets).toHaveLength(count);
+      }
+      await expectSoon(clock, openSockets).toEqual(open);
+      sockets[winner]?.write(EMPTY_SETTINGS);
+      await expectSoon(clock, openSockets).toEqual([winner]);
+      await call;
+      expect(session.state).toBe("ready");
+    },
+  );
 
   it("gives the connection up at its own limit", async () => {
     const { clock, session } = await overdue();
