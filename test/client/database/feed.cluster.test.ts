@@ -163,7 +163,7 @@ describe("the tables of a feed", () => {
     async (side) => {
       const warnings = warningsAbout("no option prefix");
       const started = await startShop({
-        logger: { ...SILENT, warn: (_, message) => process.emitWarning(message) },
+        logger: { ...SILENT, warn: (_, message) => process.emitWarning(message, "RaftNodeWarning") },
       });
       const { commands, node } = started.replica;
       await commands.note("a");
