@@ -75,11 +75,14 @@ interface Idle {
   readonly kind: "idle";
 }
 
-interface Connecting {
-  readonly kind: "connecting";
-  readonly session: ClientHttp2Session;
+interface WaitingCalls {
   readonly outcome: Promise<void>;
   readonly settle: (error?: TransportError) => void;
+}
+
+interface Connecting extends WaitingCalls {
+  readonly kind: "connecting";
+  readonly session: ClientHttp2Session;
   readonly cancelTimeout: Cancel;
 }
 
@@ -339,7 +342,8 @@ export class Http2Session {
     if (previous.kind === "ready") previous.keepAlive.stop();
   }
 
-  #dial(): Connecting {
+  /** @param calls are those of an overdue handshake if the new one races it */
+  #dial(calls: WaitingCalls = waitingCalls()): Connecting {
     const { limits, tls } = this.#options;
     let isResolving = false;
     let isOverdue = false;
@@ -400,7 +404,7 @@ export class Http2Session {
     });
     // After a TLS alert Node destroys the session without another event.
     session.socket.on("error", (error) => this.#lost(session, error));
-    const connecting = connectingState(session, timer.cancel);
+    const connecting: Connecting = { ...calls, kind: "connecting", session, cancelTimeout: timer.cancel };
     return connecting;
   }
 
@@ -410,10 +414,8 @@ export class Http2Session {
     if (this.#quickRedials === 0) return;
     this.#quickRedials -= 1;
     this.#overdue ??= connecting;
-    this.#enter(isAwaited ? this.#dial() : this.#backOff(error));
+    this.#enter(isAwaited ? this.#dial(connecting) : this.#backOff(error));
     if (this.#overdue !== connecting) destroySoon(connecting.session, error);
-    // Calls that have not failed now wait for the next handshake.
-    connecting.settle();
   }
 
   /** Gives the overdue handshake up, unless it has won. */
@@ -468,6 +470,12 @@ export class Http2Session {
     if (this.#overdue?.session === session) this.#endRace();
     if (this.#current() !== session) return;
     const error = this.#lossError(state, cause);
+    // The handshake that this one has raced may still complete.
+    if (this.#overdue !== undefined && this.#options.awaitsSlowHandshake?.() === true) {
+      this.#enter(this.#overdue);
+      destroySoon(session, error);
+      return;
+    }
     if (state.kind === "ready" && state.hasResponded && cause === undefined) this.#enter(IDLE);
     else this.#enter(this.#backOff(error));
     if (state.kind === "connecting") state.settle(error);
@@ -514,12 +522,12 @@ function isReset(cause: unknown): boolean {
   return cause instanceof Error && "code" in cause && (cause.code === "ECONNRESET" || cause.code === "EPIPE");
 }
 
-function connectingState(session: ClientHttp2Session, cancelTimeout: Cancel): Connecting {
+function waitingCalls(): WaitingCalls {
   let settle: (error?: TransportError) => void = () => {};
   const outcome = new Promise<void>((resolve, reject) => {
     settle = (error) => (error === undefined ? resolve() : reject(error));
   });
   // Calls that wait see the rejection; without any, it must not count as unhandled.
   outcome.catch(() => {});
-  return { kind: "connecting", session, outcome, settle, cancelTimeout };
+  return { outcome, settle };
 }

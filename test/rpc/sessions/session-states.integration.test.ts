@@ -209,11 +209,13 @@ describe("a session on a slow link", () => {
   it.each([
     { connections: 2, winner: 0, open: [0, 1] },
     { connections: 2, winner: 1, open: [0, 1] },
+    { connections: 2, winner: 0, open: [0], reset: 1 },
+    { connections: 2, winner: 1, open: [1], reset: 0 },
     { connections: 4, winner: 0, open: [0, 3] },
     { connections: 4, winner: 3, open: [0, 3] },
   ])(
-    "lets a call wait while $connections handshakes race two at a time, until number $winner completes",
-    async ({ connections, winner, open }) => {
+    "lets a call wait for handshake $winner of $connections, of which only $open are still open",
+    async ({ connections, winner, open, reset }) => {
       const sockets: Socket[] = [];
       const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
       onTestFinished(() => server.close());
@@ -223,6 +225,11 @@ describe("a session on a slow link", () => {
       for (let count = 1; count <= connections; count += 1) {
         if (count > 1) await clock.advance(LIMITS.connectTimeoutMs);
         await expectSoon(clock, () => sockets).toHaveLength(count);
+      }
+      if (reset !== undefined) {
+        sockets[reset]?.resetAndDestroy();
+        // Only the session's timers show that it has noticed: each handshake has one.
+        await expectSoon(clock, () => clock.timerCount).toBe(1);
       }
       await expectSoon(clock, openSockets).toEqual(open);
       sockets[winner]?.write(EMPTY_SETTINGS);
