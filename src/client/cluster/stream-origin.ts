@@ -1,7 +1,7 @@
 // Ends a server stream that cannot continue in the cluster where it began. Its request may hold a position, such as a log index,
 // after which another cluster would silently skip changes.
 
-import { type DescMessage, equals, type Message } from "@bufbuild/protobuf";
+import { clone, type DescMessage, equals, type Message } from "@bufbuild/protobuf";
 import { DISPLACED, OTHER_HISTORY } from "../known-cluster.js";
 import type { KnownNodes } from "../known-nodes.js";
 import { CannotContinue } from "./failures.js";
@@ -33,8 +33,10 @@ export class StreamOrigin {
 
   /** A response may only repeat the position, so the stream has advanced only if it continues with another request. */
   noteRequest(schema: DescMessage, request: Message): void {
-    if (this.#lastRequest !== undefined && !equals(schema, this.#lastRequest, request))
-      this.fruitlessMoves = 0;
+    const last = this.#lastRequest ?? request;
+    // A request that contains NaN does not even equal its copy.
+    const isComparable = equals(schema, request, clone(schema, request));
+    if (isComparable && !equals(schema, last, request)) this.fruitlessMoves = 0;
     this.#lastRequest = request;
   }
 
