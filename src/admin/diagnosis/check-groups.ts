@@ -16,7 +16,7 @@ import {
 import { checkCredentials } from "./check-credentials.js";
 import { checkLeaseEnds, checkPreviousOfProcesses, checkSlowHandlers, checkTasks } from "./check-database.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
-import { checkProcesses } from "./check-processes.js";
+import { checkProcesses, currentProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { fullNodeFinding } from "./check-space.js";
 import { checkLinks, checkStuckGroups } from "./check-stuck.js";
@@ -35,14 +35,16 @@ const UNEVEN_GROUPS = 10;
 
 /** @param earlierCommits each group's commit index a moment before these reports, if the nodes were queried twice */
 export function checkGroups(
-  { processes, groups, directory }: HostFacts,
+  facts: HostFacts,
   earlierCommits: ReadonlyMap<bigint, bigint> = new Map(),
 ): Finding[] {
+  const { groups, directory } = facts;
+  const views = viewsOf(groups);
+  const processes = currentProcesses(facts, views);
   const results = processes.map(nodeResult);
   const responses = results.filter(hasResponded);
   const mixed = checkClusterIds(responses);
   if (mixed !== undefined) return [mixed];
-  const views = viewsOf(groups);
   const clusterId = responses[0]?.metrics.clusterId ?? "";
   return [
     ok(

@@ -1,11 +1,11 @@
 // Finds multi-group processes that do not respond, or that run at another address than their groups name.
 
-import type { ProcessReport } from "../../gen/service_pb.js";
+import { type ProcessReport, ProcessState } from "../../gen/service_pb.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { remedyForEndpoints, remedyForRefusal } from "./endpoint-remedy.js";
 import { allRespond, countOf, type Finding, ok, problem, warning } from "./finding.js";
-import { type GroupView, hasMajority, named } from "./group-view.js";
+import { type GroupView, type HostFacts, hasMajority, named } from "./group-view.js";
 import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
 import { allVoters } from "./majority.js";
 
@@ -13,6 +13,20 @@ import { allVoters } from "./majority.js";
 interface Naming {
   readonly id: bigint;
   readonly address: string;
+}
+
+/**
+ * Leaves out the processes that were removed, have stopped, and are in no group. A process still reports on them if it has an
+ * outdated replica, and one of group 0 cannot be deleted.
+ */
+export function currentProcesses(
+  { processes, directory }: HostFacts,
+  views: readonly GroupView[],
+): ProcessReport[] {
+  const removed = directory?.entries.filter(({ state }) => state === ProcessState.REMOVED) ?? [];
+  const members = new Set(views.flatMap((view) => [...allVoters(view), ...view.members.map(({ id }) => id)]));
+  const hasLeft = (id: bigint): boolean => !members.has(id) && removed.some((entry) => entry.id === id);
+  return processes.filter(({ id, metrics }) => metrics !== undefined || !hasLeft(id));
 }
 
 export function presenceOf(processes: readonly ProcessReport[], views: readonly GroupView[]): Presence {

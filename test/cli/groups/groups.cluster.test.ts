@@ -14,6 +14,7 @@ import {
   ProcessDirectorySchema,
   type ProcessReport,
   ProcessReportSchema,
+  ProcessState,
   StateAgreementSchema,
 } from "../../../src/gen/service_pb.js";
 import { expectKnownCommands } from "../advice.js";
@@ -94,6 +95,20 @@ describe("doctor with many groups", () => {
       { advice: expect.stringContaining("member replace 3 --with 4=h:3") },
     ]);
     expect(complaints(given)).toContain("problem reachable node 3: no response: connect ECONNREFUSED");
+  });
+
+  test.each([
+    ["ignores a removed node that only an outdated replica names", ProcessState.REMOVED, 1n, false],
+    ["reports a removed node that a leader still names", ProcessState.REMOVED, 2n, true],
+    ["reports a node without groups that was not removed", ProcessState.ACTIVE, 1n, true],
+  ])("%s", (_, state, naming, isReported) => {
+    // Node 2 leads the group.
+    const member = (_: bigint, node: bigint) => (node === naming ? { voters: [...NODES, 4n] } : {});
+    const { processes, groups } = facts({ groups: 1, member });
+    const gone = create(ProcessReportSchema, { id: 4n, address: "h:4", problem: "connect ECONNREFUSED" });
+    const directory = create(ProcessDirectorySchema, { entries: [{ id: 4n, address: "h:4", state }] });
+    const found = complaints({ processes: [...processes, gone], groups, directory });
+    expect(found.some((each) => each.startsWith("problem reachable node 4"))).toBe(isReported);
   });
 
   test.each<[string, Facts, readonly string[]]>([

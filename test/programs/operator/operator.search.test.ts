@@ -42,6 +42,7 @@ test.each([
     796746862,
   ],
   ["the advice replaces two lost nodes although a new node has the address of one", 536173802],
+  ["doctor passes although an outdated replica of group 0 names removed nodes", 1030778657],
 ])("%s", async (_, seed) => {
   const replay = new TestProcess(process.execPath, [PROGRAM, "operator", `--seed=${seed}`]);
   onTestFinished(() => replay.kill());
