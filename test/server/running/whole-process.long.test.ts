@@ -339,7 +339,11 @@ test("a drain succeeds although a group is deleted while it moves", async () => 
   expect(third.host.groups()).toEqual([]);
 });
 
-test("a process that has left group 0 adds a newer one to another group, and is not told to stop", async () => {
+/**
+ * Restarts the second of three processes, which has applied its removal from group 0. Returns undefined if a peer's rejection
+ * has told it first, which is reported in another way.
+ */
+async function restartOutsideGroup0() {
   const addresses = await addressesFor(3);
   const logged: string[] = [];
   const record = (fields: object, message: string): void => {
@@ -354,8 +358,17 @@ test("a process that has left group 0 adds a newer one to another group, and is 
   const repeat = (...args: readonly string[]) =>
     expect.poll(() => runInProcess("member", ...args, "-e", second.at.address)).toMatchObject({ status: 0 });
   await repeat("remove", "2", "--group", "0");
+  await expect.poll(() => second.host.groups()[0]?.state).toBe("removed");
   await second.host.close();
   const again = await start(second.at, second.dataDir, () => FAST, { logger, peers: [first.at] });
+  const wasRejected = logged.some((line) => line.includes("while it was down or unreachable"));
+  return wasRejected ? undefined : { again, third, logged, repeat };
+}
+
+test("a process that has left group 0 adds a newer one to another group, and is not told to stop", async () => {
+  let restarted = await restartOutsideGroup0();
+  while (restarted === undefined) restarted = await restartOutsideGroup0();
+  const { again, third, logged, repeat } = restarted;
   // The endpoint no longer has the group, so the command must find it.
   await repeat("add", "3", third.at.address, "--group", "0");
   await expect.poll(() => third.host.groups()[0]?.learners).toEqual([3n]);
