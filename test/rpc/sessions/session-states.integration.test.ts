@@ -206,38 +206,38 @@ describe("a session on a slow link", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  it.each([
-    { connections: 2, winner: 0, open: [0, 1] },
-    { connections: 2, winner: 1, open: [0, 1] },
-    { connections: 2, winner: 0, open: [0], reset: 1 },
-    { connections: 2, winner: 1, open: [1], reset: 0 },
-    { connections: 4, winner: 0, open: [0, 3] },
-    { connections: 4, winner: 3, open: [0, 3] },
-  ])(
-    "lets a call wait for handshake $winner of $connections, of which only $open are still open",
-    async ({ connections, winner, open, reset }) => {
-      const sockets: Socket[] = [];
-      const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
-      onTestFinished(() => server.close());
-      const { clock, session } = sessionWithManualClock(server.port, { awaitsSlowHandshake: () => true });
-      const openSockets = () => sockets.flatMap(({ destroyed }, at) => (destroyed ? [] : [at]));
-      const call = session.maxStreams();
-      for (let count = 1; count <= connections; count += 1) {
-        if (count > 1) await clock.advance(LIMITS.connectTimeoutMs);
-        await expectSoon(clock, () => sockets).toHaveLength(count);
-      }
-      if (reset !== undefined) {
-        sockets[reset]?.resetAndDestroy();
-        // Only the session's timers show that it has noticed: each handshake has one.
-        await expectSoon(clock, () => clock.timerCount).toBe(1);
-      }
-      await expectSoon(clock, openSockets).toEqual(open);
-      sockets[winner]?.write(EMPTY_SETTINGS);
-      await expectSoon(clock, openSockets).toEqual([winner]);
-      await call;
-      expect(session.state).toBe("ready");
-    },
-  );
+  it.each<[string, { timeouts: number; reset?: number; open: number[]; winner: number }]>([
+    ["the overdue handshake completes", { timeouts: 1, open: [0, 1], winner: 0 }],
+    ["a second handshake overtakes it", { timeouts: 1, open: [0, 1], winner: 1 }],
+    ["the second handshake is reset", { timeouts: 1, reset: 1, open: [0], winner: 0 }],
+    ["the first handshake is reset", { timeouts: 1, reset: 0, open: [1], winner: 1 }],
+    ["the first handshake outlasts three more", { timeouts: 3, open: [0, 3], winner: 0 }],
+    [
+      "the fourth handshake is overdue, because no fifth replaces it",
+      { timeouts: 4, open: [0, 3], winner: 3 },
+    ],
+  ])("a call that waits for a slow link succeeds if %s", async (_, { timeouts, reset, open, winner }) => {
+    const sockets: Socket[] = [];
+    const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
+    onTestFinished(() => server.close());
+    const { clock, session } = sessionWithManualClock(server.port, { awaitsSlowHandshake: () => true });
+    const openSockets = () => sockets.flatMap(({ destroyed }, at) => (destroyed ? [] : [at]));
+    const call = session.maxStreams();
+    for (let passed = 0; passed <= timeouts; passed += 1) {
+      if (passed > 0) await clock.advance(LIMITS.connectTimeoutMs);
+      await expectSoon(clock, () => sockets).toHaveLength(Math.min(passed + 1, 4));
+    }
+    if (reset !== undefined) {
+      sockets[reset]?.resetAndDestroy();
+      // Only the session's timers show that it has noticed: each handshake has one.
+      await expectSoon(clock, () => clock.timerCount).toBe(1);
+    }
+    await expectSoon(clock, openSockets).toEqual(open);
+    sockets[winner]?.write(EMPTY_SETTINGS);
+    await expectSoon(clock, openSockets).toEqual([winner]);
+    await call;
+    expect(session.state).toBe("ready");
+  });
 
   it("gives the connection up at its own limit", async () => {
     const { clock, session } = await overdue();
