@@ -19,7 +19,7 @@ const newestConnect = lazily(async () => withNewestConnect(await newestNode(), s
 
 /**
  * Each step runs an npm script, or only some of its `paths` and `titles`. Without `prepare`, it uses this checkout and this Node.js.
- * Tests with real clocks leave the cores idle while they wait. A step that needs no real clock can use that time: it starts in the
+ * Tests with real clocks leave the cores idle while they wait. A step without tight deadlines can use that time: it starts in the
  * background with the step that `beside` names, if that is selected too.
  */
 const TEST_STEPS = {
