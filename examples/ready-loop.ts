@@ -26,7 +26,7 @@ import {
   type Snapshot,
   type StepOutcome,
 } from "raft-node/core";
-import { LmdbStorage, PlacementCenterService } from "raft-node/runtime";
+import { LmdbStorage, PlacementCenterService, raftContextValues } from "raft-node/runtime";
 
 const FIRST_VOTERS = [1n, 2n, 3n];
 const SNAPSHOT_EVERY = 10n;
@@ -171,7 +171,11 @@ function routes(router: ConnectRouter): void {
   });
 }
 
-createServer(connectNodeAdapter({ routes })).listen(portOf(id), "127.0.0.1");
+// Without `raftContextValues`, a request with an invalid authority makes Connect 2.1 end the process.
+createServer(connectNodeAdapter({ routes, contextValues: raftContextValues })).listen(
+  portOf(id),
+  "127.0.0.1",
+);
 
 // Time and commands. A follower forwards proposals to its leader.
 setInterval(() => {
