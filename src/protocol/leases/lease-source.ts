@@ -15,7 +15,7 @@ export interface LeaseSource {
   random(): number;
   /** @param lease is kept apart from the message, because the default logger reports only so many different messages */
   warn(message: string, lease: string, error: unknown): void;
-  /** Whether an error of `renew` is that of an outage, although it is no `RaftNodeError`. Default: none is. */
+  /** Whether an error of `renew`, or of the work of `whileHeld`, is that of an outage, although it is no `RaftNodeError`. Default: none is. */
   isOutage?(error: unknown): boolean;
   /** Returns the TTL. @throws CommandRejected `notFound`, or RaftNodeError */
   renew(lease: LeaseId, options: StateCallOptions): Promise<number>;

@@ -53,7 +53,7 @@ export interface WhileHeldOptions {
 /** The `LeaseTable` of a client, a replica or a test cluster. */
 export interface DatabaseLeaseTable<Key> extends LeaseTable<Key> {
   /**
-   * Holds the lease of a row, runs `work`, and releases the lease when that returns or throws. After a lapse, or a `RaftNodeError` of
+   * Holds the lease of a row, runs `work`, and releases the lease when that returns or throws. After a lapse, or an error of
    * an outage, it runs `work` again, which must therefore be safe to repeat. Runs never overlap, and an outage may have any length.
    * @throws CommandRejected `notFound` if the lease has ended, or another final error of `hold`
    * @throws RaftNodeError `nodeStopped` if the client or node is closed

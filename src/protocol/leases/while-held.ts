@@ -51,7 +51,7 @@ async function holdThroughOutage(task: HeldTask): Promise<LeaseHolder | undefine
         return await task.hold({ signal, deadlineMs: Math.min(source.deadlineMs, MAX_CALL_MS) });
       } catch (error) {
         if (signal.aborted) break;
-        if (!isOutage(error) && source.isOutage?.(error) !== true) throw error;
+        if (!isOutage(error, source)) throw error;
         if (attempt === 0) warn(task, "whileHeld cannot renew its lease, and keeps trying", error);
       }
       // An attempt that took long needs no pause, which could cost a short lease under a new leader.
@@ -103,7 +103,7 @@ async function runOnce(
     const value = await work(lease);
     return active.aborted ? undefined : { status: "fulfilled", value };
   } catch (error) {
-    if (!active.aborted && !isOutage(error)) return { status: "rejected", reason: error };
+    if (!active.aborted && !isOutage(error, task.source)) return { status: "rejected", reason: error };
     if (!active.aborted) warn(task, "the work of whileHeld has failed, and will run again", error);
     else if (!isAbort(error, active, task.source))
       warn(task, "the work of whileHeld has failed after its signal aborted", error);
@@ -114,8 +114,9 @@ async function runOnce(
   }
 }
 
-function isOutage(error: unknown): boolean {
-  return error instanceof RaftNodeError && error.code !== "aborted" && REASONS[error.code]?.retry !== "never";
+function isOutage(error: unknown, source: LeaseSource): boolean {
+  if (!(error instanceof RaftNodeError)) return source.isOutage?.(error) === true;
+  return error.code !== "aborted" && REASONS[error.code]?.retry !== "never";
 }
 
 /** Whether an error only reports the abort. Libraries throw the signal's reason, wrap it, or throw an `AbortError`. */

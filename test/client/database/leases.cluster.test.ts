@@ -231,6 +231,26 @@ test.each([
   expect(await call).toBe(result);
 });
 
+test.each([
+  ["runs its work again after an outage", Code.Unavailable, 2, undefined],
+  ["rejects with a refusal in its work", Code.PermissionDenied, 1, Code.PermissionDenied],
+])("whileHeld of a client %s", async (_, code, runs, result) => {
+  const authorize = vi.fn((): boolean => true);
+  const { db } = await start({ machine, expose: { ...expose, authorize } });
+  const epoch = await db.commands.join({ name: "w1", ttlMs });
+  const work = vi.fn(async (): Promise<void> => {});
+  work.mockImplementationOnce(async () => {
+    authorize.mockImplementation(() => {
+      throw new ConnectError("no", code);
+    });
+    await db.commands.join({ name: "w2", ttlMs }).finally(() => authorize.mockReturnValue(true));
+  });
+  const outcome = await db.leases.workers
+    .whileHeld("w1", epoch, work)
+    .catch((error: ConnectError) => error.code);
+  expect([work.mock.calls.length, outcome]).toEqual([runs, result]);
+});
+
 test("whileHeld of a client rejects if no node lists the table", async () => {
   const { db } = await start({ machine, expose: { leases: ["workers"] } });
   const call = db.leases.seats.whileHeld(["row", 0], 1, () => {});
