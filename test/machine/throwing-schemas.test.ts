@@ -199,6 +199,17 @@ test("a schema of zod 3 validates with the standard method that has replaced its
   expect(() => inputCodec("save", schema).encode({ a: 1 })).toThrow("a: Expected string");
 });
 
+test("a part without a callback, which the program may use itself, is left as it was", () => {
+  const line = z.object({ name: z.string().max(10) });
+  const internalsOf = (): unknown[] => [line, line.shape.name].map(({ _zod }) => _zod.run);
+  // zod replaces some of its own functions at the first parse.
+  line.parse({ name: "a" });
+  const before = internalsOf();
+  const input = z.object({ lines: z.array(line), note: z.string().refine(requireGood) });
+  expect(inputCodec("order", input).encode({ lines: [{ name: "a" }], note: "good" })).toBeTypeOf("string");
+  expect(internalsOf()).toEqual(before);
+});
+
 const miniTransform = <Output>(transform: (text: string) => Output) =>
   mini.pipe(mini.string(), mini.transform(transform));
 const parseLater = async (text: string): Promise<unknown> => JSON.parse(text);

@@ -38,6 +38,11 @@ interface ZodSchema extends StandardSchema {
   clone(): ZodSchema;
 }
 
+interface Visit {
+  readonly depth: number;
+  readonly parents: Part[];
+}
+
 /** A lazy schema or a getter can create new parts without end. zod keeps them, and a long chain of them overflows its stack. */
 const MAX_DEPTH = 24;
 const MAX_PARTS = 10_000;
@@ -68,9 +73,9 @@ export function zodValidator(schema: ZodSchema): Validate {
 
 /** Returns undefined if the standard method is enough, or if zod's internals are not as expected. They may also make it throw. */
 function singleRunValidator(schema: ZodSchema): Validate | undefined {
-  const { parts, isComplete } = partsOf(schema);
+  const parts = partsWithCallbacks(schema);
   // The standard method is several times faster, because only a synchronous run uses zod's compiled code.
-  if (isComplete && !parts.some(mayReturnPromise)) return undefined;
+  if (parts.length === 0) return undefined;
   for (const part of parts.filter(({ _zod }) => !guardedParts.has(_zod))) {
     guardedParts.add(part._zod);
     if (mayReturnPromise(part)) guardCheck(part);
@@ -186,14 +191,22 @@ function isMiniTransform({ _zod: { def, traits } }: Part): boolean {
   return def["type"] === "transform" && traits?.has("ZodTransform") !== true;
 }
 
-function partsOf(schema: Part): { readonly parts: readonly Part[]; readonly isComplete: boolean } {
-  const depths = new Map([[schema, 0]]);
-  for (const [part, depth] of depths) {
-    if (depth >= MAX_DEPTH || depths.size >= MAX_PARTS)
-      return { parts: [...depths.keys()], isComplete: false };
-    for (const child of childrenOf(part)) if (!depths.has(child)) depths.set(child, depth + 1);
+/** Returns the parts that contain a callback, or may do so. A guard slows a part down, also where the program uses it itself. */
+function partsWithCallbacks(schema: Part): readonly Part[] {
+  const visits = new Map<Part, Visit>([[schema, { depth: 0, parents: [] }]]);
+  const found = new Set<Part>();
+  for (const [part, { depth }] of visits) {
+    const isBeyondLimit = depth >= MAX_DEPTH || visits.size >= MAX_PARTS;
+    if (isBeyondLimit || mayReturnPromise(part)) found.add(part);
+    if (isBeyondLimit) continue;
+    for (const child of childrenOf(part)) {
+      const visit = visits.get(child) ?? { depth: depth + 1, parents: [] };
+      visit.parents.push(part);
+      visits.set(child, visit);
+    }
   }
-  return { parts: [...depths.keys()], isComplete: true };
+  for (const part of found) for (const parent of visits.get(part)?.parents ?? []) found.add(parent);
+  return [...found];
 }
 
 function childrenOf({ _zod: { def, innerType } }: Part): Part[] {
