@@ -19,3 +19,8 @@ export function distinctAddresses(addresses: readonly string[]): string[] {
     (address, at) => addresses.findIndex((each) => isSameAddress(each, address)) === at,
   );
 }
+
+/** Whether the host is `0.0.0.0` or `::`, in any spelling. Whoever dials such an address reaches their own machine. */
+export function isWildcardAddress(address: string): boolean {
+  return /^([0.]+|\[[0.:]+\]):\d+$/.test(address);
+}

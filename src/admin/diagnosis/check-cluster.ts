@@ -16,6 +16,7 @@ import {
   checkDuplicates,
   checkOrigins,
   checkSuspensions,
+  checkWildcards,
   presenceOfMembers,
 } from "./check-identity.js";
 import {
@@ -82,6 +83,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...(copies.length > 0
       ? copies
       : checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0)),
+    ...checkWildcards(members),
     ...checkMembership(responses, members),
     ...checkUnlistedVoters(responses, members, hasMajority),
     ...(copies.length > 0 ? [] : checkWaiting(responses, hasMajority)),

@@ -15,7 +15,13 @@ import {
 } from "./check-cluster.js";
 import { checkCredentials } from "./check-credentials.js";
 import { checkLeaseEnds, checkPreviousOfProcesses, checkSlowHandlers, checkTasks } from "./check-database.js";
-import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
+import {
+  bootstrapMismatch,
+  checkClusterIds,
+  checkDuplicates,
+  checkSuspensions,
+  checkWildcards,
+} from "./check-identity.js";
 import { checkProcesses, currentProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { fullNodeFinding } from "./check-space.js";
@@ -56,6 +62,7 @@ export function checkGroups(
     ...checkSuspensions(responses),
     ...checkBootstraps(views),
     ...checkProcesses(processes, views),
+    ...checkWildcards(views.flatMap(({ members }) => members)),
     ...checkFailures(views),
     ...checkImpairments(groups),
     ...checkStuckGroups(views),

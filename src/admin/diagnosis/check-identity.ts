@@ -3,10 +3,10 @@
 import type { Member, MetricsResponse } from "../../gen/service_pb.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
-import { isSameAddress } from "../../util/same-address.js";
+import { isSameAddress, isWildcardAddress } from "../../util/same-address.js";
 import { occupantOf, usesAddresses } from "./check-joining.js";
 import { byCluster, includeTwins, remedyForClusters } from "./clusters.js";
-import { type Finding, problem } from "./finding.js";
+import { type Finding, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { type Presence, remedyForMajority } from "./lost-majority.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult } from "./node-result.js";
@@ -195,6 +195,16 @@ export function checkAddresses(
       remedyForSwap(members, presence) ??
         (hasMajority ? remedy("updateAddress", id, found, isSoleVoter) : remedyForMajority(presence)),
     );
+  });
+}
+
+/** A wildcard works while all nodes share a machine, so it is no problem by itself. A member may be listed once for each group. */
+export function checkWildcards(members: readonly Member[]): Finding[] {
+  const wildcards = members.filter(({ address }) => isWildcardAddress(address));
+  return [...new Map(wildcards.map(({ id, address }) => [id, address]))].map(([id, address]) => {
+    const says = `its address ${address} is a wildcard, so nodes on other machines dial themselves`;
+    const isSoleVoter = members.every((member) => member.id === id || member.learner);
+    return warning("address", `node ${id}`, says, remedy("wildcardAddress", id, isSoleVoter));
   });
 }
 

@@ -19,6 +19,7 @@ import type { GroupStorage } from "./open-storage.js";
 import { passHeldEntry } from "./poison/held-entry.js";
 import type { PoisonGuard } from "./poison/poison-guard.js";
 import { electionTicks, preferredLeader } from "./preferred-leader.js";
+import { warnOfWildcard } from "./wildcard-warning.js";
 
 export interface StartedNode {
   readonly node: RaftNode;
@@ -98,6 +99,8 @@ export async function startNode<M extends StateMachine>(
   const durableTerm = () => node.durableTerm;
   network.identities.adopt(id, node.membership, durableTerm);
   node.on("membership", ({ membership }) => network.identities.adopt(id, membership, durableTerm));
+  warnOfWildcard(host, node);
+  node.on("membership", () => warnOfWildcard(host, node));
 
   // One line is enough for a process with many groups.
   if (id === 0n && node.copyWarning !== undefined) {

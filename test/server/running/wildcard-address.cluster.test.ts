@@ -1,0 +1,94 @@
+// What a node and `doctor` say about a wildcard as a member's address. Nothing here dials one.
+
+import { create } from "@bufbuild/protobuf";
+import { expect, test } from "vitest";
+import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
+import { checkGroups } from "../../../src/admin/diagnosis/check-groups.js";
+import type { Finding } from "../../../src/admin/diagnosis/finding.js";
+import {
+  GroupReportSchema,
+  MetricsResponseSchema,
+  ProcessReportSchema,
+  Role,
+} from "../../../src/gen/service_pb.js";
+import { startRaftHost } from "../../../src/index.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
+import { closeAfterTest } from "../../support/teardown.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
+import { startWords } from "../services/nodes.js";
+
+const WILDCARDS = ["0.0.0.0:7001", "[::]:7001", "[0:0::0]:7001"];
+const OTHERS = ["127.0.0.1:7001", "10.0.0.0:7001", "[::1]:7001"];
+const UNMOUNTED = { listen: false, insecurePeers: true, shutdownGraceMs: 0 } as const;
+
+function warningsOf({ lines }: RecordingLogger): object[] {
+  return lines
+    .filter(({ level, message }) => level === "warn" && message.includes("wildcard"))
+    .map(({ fields }) => fields);
+}
+
+test.each([...WILDCARDS, ...OTHERS])(
+  "a node that advertises %s works, and warns only of a wildcard",
+  async (address) => {
+    const logger = new RecordingLogger();
+    const at = { id: 1n, address };
+    const replica = await startWords(at, { ...UNMOUNTED, advertise: address, members: [at], logger });
+    await replica.write("a", { deadlineMs: 30_000 });
+    expect(warningsOf(logger)).toMatchObject(
+      WILDCARDS.includes(address) ? [{ address, needsAction: true }] : [],
+    );
+  },
+);
+
+test("a node warns when it is given a wildcard later", async () => {
+  const logger = new RecordingLogger();
+  const { node } = await startWords(
+    { id: 1n, address: "" },
+    { ...UNMOUNTED, advertise: "127.0.0.1:7001", logger },
+  );
+  await node.initialize([{ id: 1n, address: "0.0.0.0:7001" }]);
+  expect(warningsOf(logger)).toMatchObject([{ address: "0.0.0.0:7001" }]);
+});
+
+test("a host warns once for all of its groups", async () => {
+  const logger = new RecordingLogger();
+  const advertise = "0.0.0.0:7001";
+  const group = () => ({ stateMachine: () => new TextStateMachine() });
+  const host = await startRaftHost({
+    ...UNMOUNTED,
+    id: 1n,
+    clusterId: "c",
+    dataDir: temporaryFolder(),
+    advertise,
+    logger,
+    group,
+  });
+  closeAfterTest(host);
+  for (const id of [1, 2]) await host.createGroup({ id, members: [{ id: 1n, address: advertise }] });
+  expect(warningsOf(logger)).toHaveLength(1);
+});
+
+test.each([...WILDCARDS, ...OTHERS])(
+  "doctor finds no problem with %s, and warns once of a wildcard",
+  (address) => {
+    const membership = { members: [{ id: 1n, address }] };
+    const replica = { role: Role.LEADER, leaderId: 1n, membership };
+    const metrics = create(MetricsResponseSchema, { ...replica, id: 1n });
+    const processes = [create(ProcessReportSchema, { id: 1n, address, metrics })];
+    const groups = [1n, 2n].map((id) =>
+      create(GroupReportSchema, { ...membership, id, processId: 1n, voters: [1n] }),
+    );
+    const ofAddress = (findings: Finding[]): Finding[] => findings.filter(({ check }) => check === "address");
+    const warning = {
+      severity: "warning",
+      subject: "node 1",
+      advice: expect.stringContaining("Set advertise"),
+    };
+    const expected = WILDCARDS.includes(address) ? [warning] : [];
+    expect(ofAddress(checkCluster([{ endpoint: address, metrics, clockAheadMs: 0 }]))).toMatchObject(
+      expected,
+    );
+    expect(ofAddress(checkGroups({ processes, groups }))).toMatchObject(expected);
+  },
+);
