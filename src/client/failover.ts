@@ -12,6 +12,7 @@ import { abortedWith } from "../util/aborted-with.js";
 import { type Backoff, backoffMs } from "../util/backoff.js";
 import { delay } from "../util/delay.js";
 import { checkedSignal } from "../util/shared-signal.js";
+import { shown } from "../util/shown.js";
 import { systemClock } from "../util/system-clock.js";
 import { type AttemptFailure, clientError, failureOf, invalidArgument, PlacementError } from "./error.js";
 import type { KnownNodes } from "./known-nodes.js";
@@ -139,7 +140,8 @@ export class Failover {
   /** @throws PlacementError if the deadline is invalid or the call is already cancelled */
   #deadlineOf(limits: CallLimits | undefined): number {
     const deadlineMs = Math.min(limits?.deadlineMs ?? this.deadlineMs, MAX_DEADLINE_MS);
-    if (!(deadlineMs > 0)) throw invalidArgument(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+    if (!(deadlineMs > 0))
+      throw invalidArgument(`deadlineMs must be greater than 0, got ${shown(deadlineMs)}`);
     if (limits?.signal?.aborted !== true) return deadlineMs;
     const problem = "the caller cancelled the call before anything was sent";
     throw new PlacementError(problem, "aborted", "notApplied", undefined, limits.signal.reason);

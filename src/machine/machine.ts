@@ -5,6 +5,7 @@ import type { DescMessage } from "@bufbuild/protobuf";
 import { useNodeUtil } from "../protocol/values/platform.js";
 import { plainOptions } from "../raft/core/plain-options.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
+import { shown } from "../util/shown.js";
 import { requireKnownOptions } from "../util/unknown-option.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
 import { ChangeHistory } from "./feed/change-history.js";
@@ -297,12 +298,10 @@ export function tablesOf(definition: { readonly tables: unknown }): [name: strin
 
 export function entriesOf(value: unknown, path: string, shape = "an object"): [string, unknown][] {
   if (typeof value === "object" && value !== null) return Object.entries(value);
-  throw new TypeError(
-    `${path} must be ${shape}, but is ${typeof value === "function" ? "a function" : String(value)}`,
-  );
+  throw new TypeError(`${path} must be ${shape}, but is ${shown(value)}`);
 }
 
 function integerIn(value: unknown, min: number, max: number, path: string): number {
   if (typeof value === "number" && Number.isInteger(value) && value >= min && value <= max) return value;
-  throw new TypeError(`${path} must be an integer from ${min} to ${max}, but is ${String(value)}`);
+  throw new TypeError(`${path} must be an integer from ${min} to ${max}, but is ${shown(value)}`);
 }

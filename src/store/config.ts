@@ -30,6 +30,7 @@ import {
 import type { AccessOptions } from "../server/security/access.js";
 import type { TlsOptions } from "../server/security/tls.js";
 import type { LogLevelControl } from "../server/services/admin-service.js";
+import { shown } from "../util/shown.js";
 import type { AutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { DEFAULT_HISTORY_LIMITS } from "./kv/history/kv-history.js";
 import { DEFAULT_MAX_VALUE_BYTES, MAX_VALUE_BYTES } from "./kv/kv-limits.js";
@@ -311,5 +312,5 @@ function checkAutoCompaction(given: AutoCompaction): void {
 
 function requireInteger(name: string, value: number, { min, max }: Omit<IntegerRange, "byDefault">): void {
   if (Number.isSafeInteger(value) && value >= min && value <= max) return;
-  throw new PlacementConfigInvalid(`${name} must be an integer from ${min} to ${max}, got ${value}`);
+  throw new PlacementConfigInvalid(`${name} must be an integer from ${min} to ${max}, got ${shown(value)}`);
 }

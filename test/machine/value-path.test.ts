@@ -81,6 +81,48 @@ test("what reaches the state of a replicated machine lacks the path, as in earli
 });
 
 test.each<[string, unknown]>([
+  ["an instance of Buffer", Buffer.from("ada")],
+  ["an instance of Date", ["ada", new Date(0)]],
+  ["an object", Object.create(null)],
+  ["a function", () => "ada"],
+])("an error about a key names %s", async (type, key) => {
+  const machine = defineDatabase({
+    tables: { rows: table<string, number>() },
+    commands: { put: { apply: ({ rows }) => rows.put(key as string, 1) } },
+    queries: { get: ({ rows }) => rows.get(key as string) },
+  });
+  await using cluster = await testCluster({ size: 1, machine, logger: SILENT });
+  const { commands, queries } = await cluster.leader();
+  await expect(commands.put()).rejects.toThrow(`but contains ${type}`);
+  await expect(queries.get()).rejects.toThrow(`but contains ${type}`);
+});
+
+test("the type of an invalid key reaches the caller, but not the state of a replicated machine", async () => {
+  const key: unknown = Buffer.from("ada");
+  const machine = defineDurableMachine({
+    tables: { rows: table<string, number>() },
+    commands: {
+      put: { apply: ({ rows }) => rows.put(key as string, 1) },
+      catching: {
+        apply({ rows }) {
+          try {
+            return rows.put(key as string, 1);
+          } catch (error) {
+            return messageOf(error);
+          }
+        },
+      },
+    },
+    queries: { get: ({ rows }) => rows.get(key as string) },
+  });
+  const { commands, queries } = await standalone(machine);
+  await expect(commands.put()).rejects.toThrow("but contains an instance of Buffer");
+  await expect(queries.get()).rejects.toThrow("but contains an instance of Buffer");
+  expect(await commands.catching()).toMatch(/but contains ada$/);
+  await expect((await standalone(machine, { format: 1 })).commands.put()).rejects.toThrow("but contains ada");
+});
+
+test.each<[string, unknown]>([
   ["message", { ["k".repeat(2 ** 20)]: 1 }],
   ["path", { counts: { ["k".repeat(2 ** 20)]: "one" } }],
 ])("an error quotes only the ends of a long %s from the schema", async (_, value) => {

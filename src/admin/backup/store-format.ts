@@ -10,6 +10,7 @@ import {
 } from "../../store/kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "../../store/kv/kv-state-machine.js";
 import { crc32 } from "../../util/checksum.js";
+import { shown } from "../../util/shown.js";
 import { damagedBackup, unreadableBackup, usage } from "./backup-error.js";
 import { type BackupBody, MAX_RESTORED_BEFORE, type StateFormat } from "./state-format.js";
 
@@ -31,7 +32,9 @@ const FRAME_HEAD_BYTES = 9;
  */
 export function storeFormat(restoredBefore = 0): StateFormat<StoreContents> {
   if (!Number.isInteger(restoredBefore) || restoredBefore < 0 || restoredBefore > MAX_RESTORED_BEFORE) {
-    throw usage(`restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, got ${restoredBefore}`);
+    throw usage(
+      `restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, got ${shown(restoredBefore)}`,
+    );
   }
   return {
     describe: async (backup) => {

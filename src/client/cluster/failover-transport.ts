@@ -20,6 +20,7 @@ import { ensureIdempotencyKey, mayBeRetry } from "../../protocol/retry-safety.js
 import { GROUP_HEADER, parseGroupId } from "../../raft/transport/headers.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import { checkedSignal } from "../../util/shared-signal.js";
+import { shown } from "../../util/shown.js";
 import { MAX_DELAY_MS } from "../../util/system-clock.js";
 import type { StartedCall } from "../failover.js";
 import { clusterIdProblem } from "../known-cluster.js";
@@ -58,8 +59,9 @@ export class FailoverTransport implements ClusterTransport {
   constructor({ endpoints, dialer, isBrowser, onSwitch }: Network, options: ClusterTransportOptions) {
     const { clusterId, group = 0, deadlineMs = DEFAULT_DEADLINE_MS, interceptors = [] } = options;
     const groupId = parseGroupId(String(group));
-    if (groupId === undefined) throw new TypeError(`group must be a group's id, as in 7 or 7n, got ${group}`);
-    if (!(deadlineMs > 0)) throw new TypeError(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+    if (groupId === undefined)
+      throw new TypeError(`group must be a group's id, as in 7 or 7n, got ${shown(group)}`);
+    if (!(deadlineMs > 0)) throw new TypeError(`deadlineMs must be greater than 0, got ${shown(deadlineMs)}`);
     const problem = clusterIdProblem(clusterId);
     if (problem !== undefined) throw new TypeError(problem);
     this.#nodes = new KnownNodes({

@@ -5,6 +5,7 @@ import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";
+import { shown } from "../../util/shown.js";
 import { MAX_DELAY_MS, systemClock } from "../../util/system-clock.js";
 import type { StartedCall } from "../failover.js";
 
@@ -17,7 +18,7 @@ export class CallLimits {
   /** @throws RaftNodeError `invalidArgument` */
   constructor(options: StateCallOptions, defaultMs: number) {
     const { deadlineMs = defaultMs } = options;
-    if (!(deadlineMs > 0)) throw invalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+    if (!(deadlineMs > 0)) throw invalid(`deadlineMs must be greater than 0, got ${shown(deadlineMs)}`);
     this.#deadlineMs = Math.min(deadlineMs, MAX_DELAY_MS);
     this.signal = checkedSignal(options.signal, invalid);
   }

@@ -16,6 +16,7 @@ import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
 import { DEFAULT_DEADLINE_MS } from "../cluster/failover-transport.js";
 import type { NodeAffinity } from "../cluster/node-affinity.js";
@@ -236,7 +237,9 @@ function levelOf({ consistency = "linearizable", maxStalenessMs }: StateReadOpti
   if (consistency === "linearizable") return { consistency: ReadConsistency.LINEARIZABLE };
   if (consistency === "leaderLease") return { consistency: ReadConsistency.LEADER_LEASE };
   if (consistency !== "serializable")
-    throw invalid(`consistency must be one of linearizable, leaderLease, serializable, got ${consistency}`);
+    throw invalid(
+      `consistency must be one of linearizable, leaderLease, serializable, got ${shown(consistency)}`,
+    );
   if (maxStalenessMs === undefined) return { consistency: ReadConsistency.SERIALIZABLE };
   // On the wire, 0 means any age.
   if (!(maxStalenessMs >= 1)) return { consistency: ReadConsistency.LINEARIZABLE };

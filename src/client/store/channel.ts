@@ -11,6 +11,7 @@ import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
 import type { Transport, UnaryResponse } from "@connectrpc/connect";
 import { KvService, ReadConsistency } from "../../gen/service_pb.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
+import { shown } from "../../util/shown.js";
 import { clientDialer } from "../client-dialer.js";
 import { NodeMonitor } from "../cluster/node-monitor.js";
 import { troubleError } from "../cluster/unary-attempts.js";
@@ -52,7 +53,7 @@ export class ClientChannel {
     const endpoints = parseEndpoints(options.endpoints);
     const { clusterId, deadlineMs = 5_000, group = 0n, random = Math.random } = options;
     if (!(deadlineMs > 0)) {
-      throw new PlacementConfigInvalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+      throw new PlacementConfigInvalid(`deadlineMs must be greater than 0, got ${shown(deadlineMs)}`);
     }
     const problem = clusterIdProblem(clusterId);
     if (problem !== undefined) throw new PlacementConfigInvalid(problem);

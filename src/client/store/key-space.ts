@@ -2,6 +2,7 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { KeyRangeSchema } from "../../gen/service_pb.js";
+import { shown } from "../../util/shown.js";
 import { invalidArgument } from "../error.js";
 
 /**
@@ -56,7 +57,7 @@ export const WHOLE_STORE = new KeySpace("");
  */
 export function requireText(value: unknown, name: string): string {
   if (typeof value === "string") return value;
-  throw invalidArgument(`${name} must be a string, got ${String(value)}`);
+  throw invalidArgument(`${name} must be a string, got ${shown(value)}`);
 }
 
 const BOUNDS = ["key", "prefix", "start", "end"];

@@ -14,6 +14,7 @@ import {
 } from "../../gen/service_pb.js";
 import { assertNever } from "../../raft/core/errors.js";
 import { type JsonValue, toJson } from "../../raft/core/json-view.js";
+import { shown } from "../../util/shown.js";
 import { invalidArgument } from "../error.js";
 import type { DeleteRangeOptions, ReadOptions } from "../options.js";
 import { type KeySelection, type KeySpace, WHOLE_STORE } from "./key-space.js";
@@ -216,9 +217,7 @@ const RELATIONS = {
 export function compareMessage(compare: TxnCompare, space: KeySpace): MessageInitShape<typeof CompareSchema> {
   const { key, relation = "equal" } = compare;
   if (!Object.hasOwn(RELATIONS, relation)) {
-    throw invalidArgument(
-      `a relation must be ${Object.keys(RELATIONS).join(", ")}, not ${JSON.stringify(relation)}`,
-    );
+    throw invalidArgument(`a relation must be ${Object.keys(RELATIONS).join(", ")}, not ${shown(relation)}`);
   }
   return { key: space.toStored(key), relation: RELATIONS[relation], target: targetOf(compare) };
 }
@@ -270,9 +269,7 @@ export function operationMessage(
     default: {
       // Untyped callers can reach this case.
       const kind: unknown = Reflect.get(step satisfies never, "kind");
-      throw invalidArgument(
-        `a step must be set, delete, deleteRange, get or range, not ${JSON.stringify(kind)}`,
-      );
+      throw invalidArgument(`a step must be set, delete, deleteRange, get or range, not ${shown(kind)}`);
     }
   }
 }

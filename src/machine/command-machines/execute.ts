@@ -8,6 +8,7 @@ import { MAX_MESSAGE_LENGTH, RuntimeLimitExceeded } from "../errors.js";
 import { hasFeature } from "../formats.js";
 import { Budget, MAX_RESULT_LENGTH } from "../handlers/budget.js";
 import { describeThrown, reportFailure } from "../handlers/handler-failure.js";
+import { runReplicated } from "../handlers/invalid-key.js";
 import { runHandler } from "../handlers/run-handler.js";
 import { Outcome } from "../ledger/entry-format.js";
 import type { CompiledCommand } from "../machine.js";
@@ -32,7 +33,7 @@ export function execute(
     const input = command.input.decode(payload, hasFeature(format, "orderedInput"));
     const state = backend.begin(hasFeature(format, "commandBudget") ? new Budget() : Budget.UNLIMITED);
     const outcome = runHandler(
-      (context) => command.apply(state, input, context),
+      (context) => runReplicated(() => command.apply(state, input, context)),
       { now, index, version },
       {
         encode: (result) => encodeValue(result, isBounded ? { maxLength: MAX_RESULT_LENGTH } : {}),

@@ -4,6 +4,7 @@ import { messageWithPath, pathOfCulprit } from "../../protocol/values/value-path
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { MAX_MESSAGE_LENGTH } from "../errors.js";
+import { InvalidKey } from "./invalid-key.js";
 
 /** Logs the exception, and returns its message. */
 export function reportFailure(
@@ -24,10 +25,14 @@ export function reportFailure(
 }
 
 /** A handler can throw anything, even its input. */
-export function describeThrown(thrown: unknown, describe = messageWithPath): string {
+export function describeThrown(thrown: unknown, describe = explanationOf): string {
   try {
     return String(describe(thrown));
   } catch {
     return "the handler threw a value that is not an Error";
   }
+}
+
+function explanationOf(thrown: unknown): string {
+  return thrown instanceof InvalidKey ? thrown.explanation : messageWithPath(thrown);
 }

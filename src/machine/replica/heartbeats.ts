@@ -50,7 +50,7 @@ export function trackHeartbeats<Session>(
 ): HeartbeatTracker {
   const { timeoutMs, maxConcurrentExpiries: limit = Number.POSITIVE_INFINITY } = options;
   if (!Number.isFinite(timeoutMs) || timeoutMs <= 0) {
-    throw invalid(`timeoutMs must be greater than 0, but is ${timeoutMs}`);
+    throw invalid(`timeoutMs must be greater than 0, but is ${shown(timeoutMs)}`);
   }
   if (!(Number.isInteger(limit) && limit > 0) && limit !== Number.POSITIVE_INFINITY)
     throw invalid(`maxConcurrentExpiries must be a positive integer, but is ${shown(limit)}`);

@@ -79,7 +79,7 @@ export function checkedPosition(after: NonNullable<ChangesOptions["after"]>): Fe
   if (typeof index === "bigint" && index >= 0n && (!isChange || typeof after.now === "number"))
     return { index, now: isChange ? after.now : undefined };
   throw invalid(
-    `after must be a log index such as 12n, or the index and now of a change, but is ${String(after)}`,
+    `after must be a log index such as 12n, or the index and now of a change, but is ${shown(after)}`,
   );
 }
 

@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { shown } from "../../util/shown.js";
 import { encodeValue } from "../values/plain-data.js";
 import type { CopiedRow, StreamUpdate } from "./view-stream.js";
 import type { ViewDifference, ViewTable } from "./view-types.js";
@@ -193,7 +194,7 @@ function idOfPart(part: unknown): string {
   if (typeof part === "number") return String(part);
   if (typeof part === "bigint") return `${part}n`;
   throw new TypeError(
-    `a key must be a string, a number, a bigint, or an array of those, but contains ${String(part)}`,
+    `a key must be a string, a number, a bigint, or an array of those, but contains ${shown(part)}`,
   );
 }
 

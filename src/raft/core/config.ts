@@ -2,7 +2,15 @@
 
 import { defined } from "./defined.js";
 import { ConfigInvalid } from "./errors.js";
-import { isValueError, requireObject, toBigInt, toInt64, toUint64, wrongType } from "./input/values.js";
+import {
+  isValueError,
+  requireObject,
+  shownNumber,
+  toBigInt,
+  toInt64,
+  toUint64,
+  wrongType,
+} from "./input/values.js";
 import type { Trace } from "./trace.js";
 import { type LogIndex, NO_LIMIT, NO_NODE, type NodeId } from "./types.js";
 
@@ -196,20 +204,22 @@ export function maxElectionTick(config: Config): number {
 
 function requireTicks(field: string, value: number, least: number): void {
   if (Number.isSafeInteger(value) && value >= least) return;
-  throw new ConfigInvalid(`${field} must be an integer of at least ${least}, got ${value}`);
+  throw new ConfigInvalid(`${field} must be an integer of at least ${least}, got ${shownNumber(value)}`);
 }
 
 /** Reads a limit that is set at run time, where it may be the result of a division. @throws ConfigInvalid */
 export function toLimit(field: string, value: number): number {
-  refuse(!(value >= 0), `${field} must be at least 0, or NO_LIMIT; got ${value}`);
+  refuse(!(value >= 0), `${field} must be at least 0, or NO_LIMIT; got ${shownNumber(value)}`);
   return Math.floor(Number(value));
 }
 
 function requireLimit(field: string, value: number, least: number): void {
   const isCount = Number.isSafeInteger(value) || value === NO_LIMIT;
   if (isCount && value >= least) return;
-  refuse(least === NO_LIMIT, `${field} must be NO_LIMIT if maxSizePerMsg is; got ${value}`);
-  throw new ConfigInvalid(`${field} must be an integer of at least ${least}, or NO_LIMIT; got ${value}`);
+  refuse(least === NO_LIMIT, `${field} must be NO_LIMIT if maxSizePerMsg is; got ${shownNumber(value)}`);
+  throw new ConfigInvalid(
+    `${field} must be an integer of at least ${least}, or NO_LIMIT; got ${shownNumber(value)}`,
+  );
 }
 
 function refuse(condition: boolean, message: string): void {

@@ -1,5 +1,6 @@
 // Reads and writes of the program in which a node runs, on any node. They fail with a RaftNodeError.
 
+import { shown } from "../../util/shown.js";
 import { messageOf } from "../../util/thrown.js";
 import { tryAsync } from "../../util/try-async.js";
 import type { CallOptions } from "../runtime/calls/calls.js";
@@ -71,7 +72,7 @@ export class LocalRequest extends RoutedRequest {
   constructor(clock: Clock, limits: CallBudgetLimits, options: CallOptions, isRepeatable = false) {
     super(clock, limits, options, isRepeatable);
     const { deadlineMs = 1 } = options;
-    if (!(deadlineMs > 0)) throw invalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+    if (!(deadlineMs > 0)) throw invalid(`deadlineMs must be greater than 0, got ${shown(deadlineMs)}`);
     this.requireWanted();
   }
 
@@ -186,7 +187,9 @@ export class LocalClient {
 function freshnessOf({ consistency = "linearizable", maxStalenessMs }: StateReadOptions): Freshness {
   if (consistency === "linearizable" || consistency === "leaderLease") return consistency;
   if (consistency !== "serializable") {
-    throw invalid(`consistency must be one of linearizable, leaderLease, serializable, got ${consistency}`);
+    throw invalid(
+      `consistency must be one of linearizable, leaderLease, serializable, got ${shown(consistency)}`,
+    );
   }
   if (maxStalenessMs === undefined) return Number.POSITIVE_INFINITY;
   return maxStalenessMs > 0 ? maxStalenessMs : "linearizable";

@@ -1,5 +1,6 @@
 // The options and limits of a node, and their defaults.
 
+import { shown } from "../../util/shown.js";
 import {
   CONFIG_NAMES,
   type Config,
@@ -221,7 +222,7 @@ export const SILENT: Logger = {
 export function completeLimits(input: Partial<NodeLimits> = {}): NodeLimits {
   const limits: NodeLimits = { ...DEFAULT_LIMITS, ...defined(input, Object.keys(DEFAULT_LIMITS)) };
   for (const [name, value] of Object.entries(limits)) {
-    if (!(value > 0)) throw invalid(`limits.${name} must be greater than 0, got ${value}`);
+    if (!(value > 0)) throw invalid(`limits.${name} must be greater than 0, got ${shown(value)}`);
   }
   return limits;
 }
@@ -239,7 +240,7 @@ export function completeCompaction(
   const { afterEntries, keepEntries, snapshots, maxHeldEntries = 0 } = compaction;
   const { maxRetainedEntries = maxHeldEntries, maxLagEntries = defaultMaxLag(compaction) } = compaction;
   if (snapshots !== "onDemand" && snapshots !== "always") {
-    throw invalid(`compaction.snapshots must be "onDemand" or "always", got ${JSON.stringify(snapshots)}`);
+    throw invalid(`compaction.snapshots must be "onDemand" or "always", got ${shown(snapshots)}`);
   }
   if (inMemory && snapshots === "onDemand") {
     throw invalid(
@@ -248,10 +249,12 @@ export function completeCompaction(
   }
   for (const [name, count] of Object.entries({ maxRetainedEntries, maxLagEntries, keepEntries })) {
     if (!Number.isSafeInteger(count) || count < 0)
-      throw invalid(`compaction.${name} must be an integer of at least 0, got ${count}`);
+      throw invalid(`compaction.${name} must be an integer of at least 0, got ${shown(count)}`);
   }
   if (!Number.isSafeInteger(afterEntries) || afterEntries <= keepEntries) {
-    throw invalid(`compaction.afterEntries must be an integer greater than keepEntries, got ${afterEntries}`);
+    throw invalid(
+      `compaction.afterEntries must be an integer greater than keepEntries, got ${shown(afterEntries)}`,
+    );
   }
   return { ...compaction, maxLagEntries };
 }
@@ -323,7 +326,8 @@ export function maxTicksAtOnce({ electionTick }: Config): number {
 /** @throws RaftNodeError `invalidArgument`. */
 export function completeTickInterval(input: number | undefined): number {
   const tickIntervalMs = input ?? DEFAULT_TICK_INTERVAL_MS;
-  if (!(tickIntervalMs > 0)) throw invalid(`tickIntervalMs must be greater than 0, got ${tickIntervalMs}`);
+  if (!(tickIntervalMs > 0))
+    throw invalid(`tickIntervalMs must be greater than 0, got ${shown(tickIntervalMs)}`);
   return tickIntervalMs;
 }
 
@@ -360,12 +364,11 @@ export const DEFAULT_COMPARISON: ComparisonSettings = { mode: "quarantine", inte
 /** @throws RaftNodeError `invalidArgument` naming the option. */
 export function completeComparison(options: ComparisonOptions = {}): ComparisonSettings {
   if (typeof options !== "object" || options === null)
-    throw invalid(`comparison must be an object such as { mode: "report" }, got ${JSON.stringify(options)}`);
+    throw invalid(`comparison must be an object such as { mode: "report" }, got ${shown(options)}`);
   const { mode = DEFAULT_COMPARISON.mode, intervalMs = DEFAULT_COMPARISON.intervalMs } = options;
   if (!COMPARISON_MODES.includes(mode))
-    throw invalid(
-      `comparison.mode must be one of ${COMPARISON_MODES.join(", ")}, got ${JSON.stringify(mode)}`,
-    );
-  if (!(intervalMs > 0)) throw invalid(`comparison.intervalMs must be greater than 0, got ${intervalMs}`);
+    throw invalid(`comparison.mode must be one of ${COMPARISON_MODES.join(", ")}, got ${shown(mode)}`);
+  if (!(intervalMs > 0))
+    throw invalid(`comparison.intervalMs must be greater than 0, got ${shown(intervalMs)}`);
   return { mode, intervalMs };
 }

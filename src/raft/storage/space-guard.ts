@@ -3,6 +3,7 @@
 
 import type { StatsFs } from "node:fs";
 import { statfs } from "node:fs/promises";
+import { shown } from "../../util/shown.js";
 import { defined } from "../core/defined.js";
 import type { Cancel, SpaceState, SpaceWatch } from "../runtime/ports.js";
 
@@ -203,7 +204,7 @@ export function freeSpaceIn(folder: string): Promise<number> {
 export function completeSpaceLimits(input: Partial<SpaceLimits> = {}): SpaceLimits {
   const limits = { ...DEFAULT_SPACE_LIMITS, ...defined(input, Object.keys(DEFAULT_SPACE_LIMITS)) };
   for (const [name, value] of Object.entries(limits)) {
-    if (!(value >= 0)) throw new RangeError(`${name} must be 0 or more, got ${value}`);
+    if (!(value >= 0)) throw new RangeError(`${name} must be 0 or more, got ${shown(value)}`);
   }
   if (limits.reserveBytes > limits.minFreeBytes) {
     throw new RangeError(

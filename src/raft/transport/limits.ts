@@ -1,6 +1,7 @@
 // The limits and timeouts of Raft's traffic, with their defaults, and the validation of all network limits.
 
 import { DEFAULT_RPC_LIMITS, MAX_31_BITS, type RpcLimits } from "../../rpc/limits.js";
+import { shown } from "../../util/shown.js";
 import { defined } from "../core/defined.js";
 
 /** Limits of the traffic between nodes, and of all connections and calls. Sizes are in bytes and times in milliseconds. All other limits are counts. */
@@ -121,7 +122,7 @@ export function transportLimits(changes: Partial<TransportLimits> = {}): Transpo
   const limits = { ...DEFAULT_TRANSPORT_LIMITS, ...renamed };
   for (const [name, value] of Object.entries(limits)) {
     if (typeof value !== "number" || !(value > 0)) {
-      throw new RangeError(`transport limit ${name} must be a number above 0, not ${String(value)}`);
+      throw new RangeError(`transport limit ${name} must be a number above 0, not ${shown(value)}`);
     }
   }
   const { maxRequestBufferBytes: requests, maxResponseBufferBytes: responses } = renamed;

@@ -182,7 +182,7 @@ function checkOwnOptions<M extends StateMachine>({
     );
   }
   if (!(electionTimeoutMs > 0)) {
-    throw invalid(`electionTimeoutMs must be greater than 0, got ${electionTimeoutMs}`);
+    throw invalid(`electionTimeoutMs must be greater than 0, got ${shown(electionTimeoutMs)}`);
   }
 }
 

@@ -203,7 +203,8 @@ export function checkHostOptions<O extends GivenHostOptions>(options: O): Checke
   requireText(options.dataDir, "dataDir", "a folder that only this node uses, as in ./data/1");
   if (advertise !== undefined) requireDialable(advertise, "advertise", invalid);
   if (advertiseClients !== undefined) requireDialable(advertiseClients, "advertiseClients", invalid);
-  if (!(shutdownGraceMs >= 0)) throw invalid(`shutdownGraceMs must be 0 or more, got ${shutdownGraceMs}`);
+  if (!(shutdownGraceMs >= 0))
+    throw invalid(`shutdownGraceMs must be 0 or more, got ${shown(shutdownGraceMs)}`);
   if (!CONSOLE_MODES.includes(console)) {
     throw invalid(`console must be ${CONSOLE_MODES.join(", ")}, got ${shown(console)}`);
   }
@@ -249,7 +250,7 @@ export function checkGroupOptions(options: GivenGroupOptions): void {
   }
   for (const [name, value] of Object.entries(plainOptions(callBudget, Object.keys(DEFAULT_CALL_BUDGET)))) {
     if (value !== undefined && !(value > 0)) {
-      throw invalid(`callBudget.${name} must be greater than 0, got ${value}`);
+      throw invalid(`callBudget.${name} must be greater than 0, got ${shown(value)}`);
     }
   }
   // The node validates these too, but only after its log was bootstrapped with members that may also need correcting.

@@ -4,6 +4,7 @@ import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { DatabaseService, RaftMetricsService } from "../../gen/service_pb.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { OriginPolicy } from "../../rpc/calls/cors.js";
+import { shown } from "../../util/shown.js";
 
 /** A node without tokens trusts every local caller, so a page must not reach the built-in services or etcd's gateway. */
 const BUILT_IN = /^\/(?:(?:raftnode|etcdserverpb|v3lockpb|v3electionpb|grpc)\.|v3(?:alpha|beta)?\/)/;
@@ -18,7 +19,7 @@ const FOR_PAGES: ReadonlySet<string> = new Set(
 export function originPolicy(origins: readonly string[] = []): OriginPolicy {
   if (!Array.isArray(origins) || !origins.every(isOrigin)) {
     throw invalid(
-      `allowedOrigins must be a list of origins without paths or wildcards, as in ["https://app.example"], got ${String(origins)}`,
+      `allowedOrigins must be a list of origins without paths or wildcards, as in ["https://app.example"], got ${shown(origins)}`,
     );
   }
   return (origin, path) => origins.includes(origin) && (FOR_PAGES.has(path) || !BUILT_IN.test(path));

@@ -224,7 +224,7 @@ test("rejects invalid arguments, and rethrows a read callback's own error", asyn
   expect((await errorOf(leader.write("x", { deadlineMs: 0 }))).message).toContain("deadlineMs");
   const levels = "linearizable, leaderLease, serializable";
   const wrong: Readonly<Record<string, unknown>> = { consistency: "strong" };
-  expect((await errorOf(leader.read(() => 1, wrong))).message).toContain(`one of ${levels}, got strong`);
+  expect((await errorOf(leader.read(() => 1, wrong))).message).toContain(`one of ${levels}, got "strong"`);
   const own = new Error("the application's error");
   const throwingRead = () => {
     throw own;

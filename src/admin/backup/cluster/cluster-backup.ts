@@ -6,6 +6,7 @@ import { plainOptions } from "../../../raft/core/plain-options.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import { type IdOption, readGroupId, readId, readMembers } from "../../../server/process/node-options.js";
 import { checkedSignal } from "../../../util/shared-signal.js";
+import { shown } from "../../../util/shown.js";
 import { usage } from "../backup-error.js";
 import {
   type BackupDescription,
@@ -156,7 +157,7 @@ async function withRequest<T>(
   const { overwrite = false, parallel = DEFAULT_PARALLEL, onPlan = () => {} } = options;
   const signal = checkedSignal(options.signal, usage);
   if (!Number.isInteger(parallel) || parallel < 1)
-    throw usage(`parallel must be a positive integer, got ${parallel}`);
+    throw usage(`parallel must be a positive integer, got ${shown(parallel)}`);
   const except = new Set(options.except?.map((id) => readGroupId(id, usage)));
   const onProgress = (doneGroups: number, totalGroups: number): void =>
     options.onProgress?.({ step: "saved", doneGroups, totalGroups });

@@ -21,6 +21,7 @@ import { deletedGroups } from "../../../server/host/directory/entries.js";
 import { type IdOption, readGroupId } from "../../../server/process/node-options.js";
 import { delay } from "../../../util/delay.js";
 import { checkedSignal } from "../../../util/shared-signal.js";
+import { shown } from "../../../util/shown.js";
 import { systemClock } from "../../../util/system-clock.js";
 import { messageOf } from "../../../util/thrown.js";
 import { type ClusterState, clusterStateOf, recipientOf } from "../../hosts/cluster-state.js";
@@ -84,7 +85,7 @@ export async function restoreIntoCluster(
   const group = readGroupId(options.id, usage);
   if (group === 0n) throw usage("group 0 can only be restored into a new cluster, or under another id");
   if (replicas !== undefined && !(Number.isInteger(replicas) && replicas >= 1))
-    throw usage(`replicas must be a positive integer, got ${replicas}`);
+    throw usage(`replicas must be a positive integer, got ${shown(replicas)}`);
   const source = {
     group: readGroupId(options.fromGroup ?? group, usage),
     isNamed: options.fromGroup !== undefined,

@@ -1,5 +1,6 @@
 // Converts a state in memory to what its snapshots store, and back, with the `snapshot` and `restore` functions of its definition.
 
+import { shown } from "../../../util/shown.js";
 import type { Work } from "../../../util/work.js";
 import { type PinnedState, type StateBuilder, TrackedState } from "./tracked-state.js";
 
@@ -46,7 +47,5 @@ export class SavedForm<State, Saved> {
 
 export function requireObject<State>(state: State, source: string): State {
   if (typeof state === "object" && state !== null) return state;
-  throw new TypeError(
-    `the state must be an object such as { count: 0 }, but ${source} gave ${String(state)}`,
-  );
+  throw new TypeError(`the state must be an object such as { count: 0 }, but ${source} gave ${shown(state)}`);
 }

@@ -10,6 +10,7 @@ import type { EngineContext } from "../../engine.js";
 import { ChangeHistory } from "../../feed/change-history.js";
 import { hasFeature } from "../../formats.js";
 import { Budget } from "../../handlers/budget.js";
+import { runReplicated } from "../../handlers/invalid-key.js";
 import type { Machine } from "../../machine.js";
 import type { StateBackend } from "../../state/backend.js";
 import { DurableBackend } from "../../state/durable-backend.js";
@@ -90,7 +91,7 @@ export class Draft {
     const { backend } = this;
     for (let isDone = false; !isDone; yield) {
       backend.begin(new Budget());
-      isDone = steps.next().done === true;
+      isDone = runReplicated(() => steps.next()).done === true;
       backend.commit();
       backend.end?.();
       backend.advance(backend.appliedIndex + 1n);

@@ -78,6 +78,11 @@ export function wrongType(name: string, expected: string, value: unknown): TypeE
   );
 }
 
+/** Formats a value that should be a number. Without its type, `"10"` or `10n` would look valid. */
+export function shownNumber(value: unknown): string {
+  return typeof value === "number" ? String(value) : `type ${kindOf(value)}`;
+}
+
 /** Returns the built-in type, such as `String`, `Object` or `Map`. */
 export function kindOf(value: unknown): string {
   return Object.prototype.toString.call(value).slice("[object ".length, -1);

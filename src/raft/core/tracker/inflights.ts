@@ -2,6 +2,7 @@
 // reset frees a slot, because freeing one per heartbeat would flood a stuck peer.
 
 import { ConfigInvalid, invariant } from "../errors.js";
+import { shownNumber } from "../input/values.js";
 import type { LogIndex } from "../types.js";
 
 const FIRST_BUFFER_SLOTS = 16;
@@ -139,6 +140,8 @@ export class Inflights {
 
 function requireCapacity(capacity: number): void {
   if (!Number.isSafeInteger(capacity) || capacity < 0) {
-    throw new ConfigInvalid(`the inflight capacity must be an integer of at least 0, got ${capacity}`);
+    throw new ConfigInvalid(
+      `the inflight capacity must be an integer of at least 0, got ${shownNumber(capacity)}`,
+    );
   }
 }

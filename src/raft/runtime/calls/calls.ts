@@ -3,6 +3,7 @@
 import type { CallEnding } from "../../../util/call-ending.js";
 import { RingMap } from "../../../util/ring-map.js";
 import { checkedSignal, onAbortOf } from "../../../util/shared-signal.js";
+import { shown } from "../../../util/shown.js";
 import { invalid, RaftNodeError } from "../errors.js";
 import type { NodeMetrics } from "../metrics.js";
 import type { Cancel, Clock } from "../ports.js";
@@ -162,7 +163,7 @@ export class Calls {
   open<T>(kind: CallKind, options: CallOptions | undefined, hooks: CallHooks): Call<T> {
     const deadlineMs = options?.deadlineMs ?? this.defaultDeadlineMs;
     if (!(deadlineMs > 0)) {
-      throw invalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+      throw invalid(`deadlineMs must be greater than 0, got ${shown(deadlineMs)}`);
     }
     const { ending } = options ?? {};
     if (ending !== undefined ? ending.hasEnded : checkedSignal(options?.signal, invalid)?.aborted === true) {

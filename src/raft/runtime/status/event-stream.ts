@@ -1,6 +1,7 @@
 // A node's events as an async iterable. Unlike a listener, which must return quickly, a consumer reads at its own pace.
 
 import { checkedSignal, onAbortOf } from "../../../util/shared-signal.js";
+import { shown } from "../../../util/shown.js";
 import { invalid, RaftNodeError } from "../errors.js";
 import type { Cancel } from "../ports.js";
 
@@ -51,7 +52,7 @@ export class BufferedEvents<T> implements EventStream<T> {
     const { capacity = DEFAULT_CAPACITY } = options;
     const signal = checkedSignal(options.signal, invalid);
     if (!Number.isSafeInteger(capacity) || capacity < 1 || capacity > MAX_CAPACITY) {
-      throw invalid(`capacity must be an integer in [1, ${MAX_CAPACITY}], got ${capacity}`);
+      throw invalid(`capacity must be an integer in [1, ${MAX_CAPACITY}], got ${shown(capacity)}`);
     }
     this.#capacity = capacity;
     this.#signal = signal;
