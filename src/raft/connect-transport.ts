@@ -6,6 +6,7 @@ import { systemClock } from "../util/system-clock.js";
 import { plainOptions } from "./core/plain-options.js";
 import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "./runtime/ports.js";
 import { DEFAULT_LOGGER } from "./shared/default-logger.js";
+import { givenId } from "./shared/given-id.js";
 import {
   createHostTransport,
   type HostTransport,
@@ -45,18 +46,25 @@ export function createConnectTransport(options: ConnectTransportOptions): Connec
     logger = DEFAULT_LOGGER,
     clock = systemClock,
   } = options;
-  const host = createHostTransport({ ...plainOptions(options), identityHeader, incarnation, logger, clock });
+  const host = createHostTransport({
+    ...plainOptions(options),
+    id: givenId(options.id),
+    identityHeader,
+    incarnation,
+    logger,
+    clock,
+  });
   const group = host.group(0n, inbox, snapshots);
   return {
     maxCommandBytes: group.maxCommandBytes,
     addressProblem: peerAddressProblem,
-    isDown: (id) => group.isDown?.(id) === true,
+    isDown: (id) => group.isDown?.(givenId(id)) === true,
     send: (messages) => group.send(messages),
-    setMembers: (addresses) => group.setMembers(addresses),
+    setMembers: (addresses) => group.setMembers(new Map([...addresses].map(([id, at]) => [givenId(id), at]))),
     metrics: () => host.metrics(),
-    learnAddress: (id, address) => host.learnAddress(id, address),
-    observeIncarnation: (id, incarnation) => host.observeIncarnation(id, incarnation),
-    observeConnection: (id, connection) => host.observeConnection(id, connection),
+    learnAddress: (id, address) => host.learnAddress(givenId(id), address),
+    observeIncarnation: (id, incarnation) => host.observeIncarnation(givenId(id), incarnation),
+    observeConnection: (id, connection) => host.observeConnection(givenId(id), connection),
     close: () => host.close(),
   };
 }

@@ -6,6 +6,7 @@ import { plainOptions } from "./core/plain-options.js";
 import type { NodeId } from "./core/types.js";
 import type { Clock, Logger, SnapshotStore } from "./runtime/ports.js";
 import { DEFAULT_LOGGER } from "./shared/default-logger.js";
+import { givenId } from "./shared/given-id.js";
 import { type GroupRoutesOptions, groupRoutes } from "./transport/group-calls.js";
 import { type HostServiceOptions, hostRoutes } from "./transport/host-service.js";
 import type { OpenGroup } from "./transport/peers/open-groups.js";
@@ -39,10 +40,8 @@ export function raftRoutes(options: RaftServiceOptions): (router: ConnectRouter)
   const group: OpenGroup = { id: 0n, inbox, snapshots, tasks: new Set() };
   const groups = { find: (id: bigint) => (id === 0n ? group : undefined) };
   const received = options.received ?? new ReceivedMetrics();
-  const mounts = [
-    hostRoutes({ ...plainOptions(options), verifyPeer, received, groups, logger, clock }),
-    groupRoutes({ ...plainOptions(options), verifyPeer, received }),
-  ];
+  const common = { ...plainOptions(options), id: givenId(options.id), verifyPeer, received };
+  const mounts = [hostRoutes({ ...common, groups, logger, clock }), groupRoutes(common)];
   return (router) => {
     for (const mount of mounts) mount(router);
   };

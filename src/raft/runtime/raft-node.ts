@@ -3,10 +3,13 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type ConfChangeV2, ConfChangeV2Schema, ConfStateSchema } from "../../gen/eraftpb_pb.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
 import { withJson } from "../core/json-view.js";
+import { plainOptions } from "../core/plain-options.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import { DEFAULT_LOGGER } from "../shared/default-logger.js";
+import { givenId } from "../shared/given-id.js";
 import { type InitialMember, initialize } from "./bootstrap/initialize.js";
 import type { CallOptions } from "./calls/calls.js";
 import type { Comparison } from "./comparison/comparison.js";
@@ -89,18 +92,20 @@ export class RaftNode implements AsyncDisposable {
    * @throws InvariantViolation if the log, the state and the snapshots are inconsistent.
    */
   static async start(options: RaftNodeOptions): Promise<RaftNode> {
-    if (options.id <= 0n || options.id > MAX_ID) {
-      throw invalid(`id must be in [1, ${MAX_ID}], got ${options.id}`);
+    const { log, snapshots, stateMachine, preferredLeader, clock = systemClock } = options;
+    const id = givenId(options.id);
+    if (typeof id !== "bigint" || id <= 0n || id > MAX_ID) {
+      throw invalid(`id must be in [1, ${MAX_ID}], got ${shown(options.id)}`);
     }
-    const { id, log, snapshots, stateMachine, clock = systemClock } = options;
     const logger = safeLogger(options.logger ?? DEFAULT_LOGGER);
     const stopWarning = clock.every(RECOVERY_WARNING_MS, () =>
       logger.warn({}, "the node has not started yet: the state machine is still restoring its state"),
     );
     const membership = await recover({ id, log, snapshots, stateMachine, logger }).finally(stopWarning);
     const mayHaveRejoined = options.mayRejoin === true && log.storage.lastIndex() > membership.index;
-    if (wasRemoved(membership, id) && !mayHaveRejoined) throw new NodeRemoved(options.id, membership.index);
-    const runtime = new Runtime(options, membership);
+    if (wasRemoved(membership, id) && !mayHaveRejoined) throw new NodeRemoved(id, membership.index);
+    const prefer: typeof preferredLeader = preferredLeader && ((ids) => givenId(preferredLeader(ids)));
+    const runtime = new Runtime({ ...plainOptions(options), id, preferredLeader: prefer }, membership);
     runtime.begin();
     return new RaftNode(runtime);
   }
@@ -224,7 +229,7 @@ export class RaftNode implements AsyncDisposable {
    * is slow or impaired, knows that it reaches no majority, or is about to stop.
    */
   hasFreeSpace(id: NodeId): boolean {
-    return this.#runtime.peers.mayLead(id);
+    return this.#runtime.peers.mayLead(givenId(id));
   }
 
   /** @internal Like `hasFreeSpace`, but also false while the member lags. */

@@ -5,6 +5,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { addOne, type RpcMetricsView } from "../../rpc/dialing/rpc-metrics.js";
 import type { FailureClass } from "../../rpc/transport-errors.js";
 import type { NodeId } from "../core/types.js";
+import { givenId } from "../shared/given-id.js";
 
 /** The metrics of a peer to which this node has sent something at its current address. */
 export interface PeerMetricsView {
@@ -137,10 +138,10 @@ export class ReceivedMetrics {
 
   /** Returns the counters of an accepted sender. */
   from(id: NodeId): { readonly sendRaftMessage: ReceivedRpc; readonly installSnapshot: ReceivedRpc } {
-    const known = this.#senders.get(id);
+    const known = this.#senders.get(givenId(id));
     if (known !== undefined) return known;
     const sender = { sendRaftMessage: new ReceivedRpc(), installSnapshot: new ReceivedRpc() };
-    this.#senders.set(id, sender);
+    this.#senders.set(givenId(id), sender);
     const [oldest = id] = this.#senders.keys();
     if (this.#senders.size > MAX_SENDERS) this.#senders.delete(oldest);
     return sender;

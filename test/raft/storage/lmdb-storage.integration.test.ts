@@ -85,6 +85,16 @@ describe("a bootstrap membership", () => {
 });
 
 describe("the log's identity", () => {
+  test("a number is the same id as its bigint", async () => {
+    const dir = temporaryFolder();
+    const given: object = { nodeId: 7 };
+    for (const options of [given, { nodeId: 7n }, given]) {
+      const log = await openLog(dir, options);
+      expect(log.identity.nodeId).toBe(7n);
+      await log.close();
+    }
+  });
+
   test.each([
     { clusterId: "", nodeId: 1n },
     { clusterId: "x".repeat(257), nodeId: 1n },

@@ -26,6 +26,17 @@ describe.each([
   for (const { name, run } of contract) test(name, run);
 });
 
+describe("with numbers as ids", () => {
+  const contract = transportContract(async (inbox, snapshots) => {
+    const endpoint = await overHttp2(builtInServer, inbox, snapshots, { id: Number(inbox.id) });
+    const { setMembers } = endpoint.transport;
+    endpoint.transport.setMembers = (addresses) =>
+      Reflect.apply(setMembers, undefined, [new Map([...addresses].map(([id, at]) => [Number(id), at]))]);
+    return endpoint;
+  });
+  for (const { name, run } of contract) test(name, run);
+});
+
 type Listen = (routes: (router: ConnectRouter) => void) => Promise<OwnServer>;
 
 async function builtInServer(routes: (router: ConnectRouter) => void): Promise<OwnServer> {
@@ -54,6 +65,7 @@ async function overHttp2(
   listen: Listen,
   inbox: PeerInbox,
   snapshots: SnapshotStore,
+  options: object = {},
 ): Promise<TransportEndpoint> {
   starts += 1;
   const common = {
@@ -65,6 +77,7 @@ async function overHttp2(
     logger: new RecordingLogger(),
     clock: systemClock,
     limits: { backoffMinMs: 5, backoffMaxMs: 20, closeGraceMs: 100 },
+    ...options,
   };
   let learn: (id: bigint, address: string) => void = () => {};
   const listener = await listen(raftRoutes({ ...common, learnAddress: (id, address) => learn(id, address) }));

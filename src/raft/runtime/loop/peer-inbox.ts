@@ -1,6 +1,7 @@
 // The interface through which the transport delivers messages to a node. They are queued until the node's next cycle.
 
 import type { NodeId } from "../../core/types.js";
+import { givenId } from "../../shared/given-id.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { Message, PeerInbox, StateMachine } from "../ports.js";
@@ -35,11 +36,11 @@ export class NodeInbox implements PeerInbox {
   }
 
   admits(from: NodeId): boolean {
-    return !this.isClosed && this.options.peers.admits(from);
+    return !this.isClosed && this.options.peers.admits(givenId(from));
   }
 
   hasRemoved(id: NodeId): boolean {
-    return this.options.peers.hasRemoved(id);
+    return this.options.peers.hasRemoved(givenId(id));
   }
 
   step(messages: readonly Message[]): void {
@@ -67,7 +68,7 @@ export class NodeInbox implements PeerInbox {
   }
 
   reportUnreachable(id: NodeId): void {
-    this.options.inbox.report({ kind: "unreachable", id });
+    this.options.inbox.report({ kind: "unreachable", id: givenId(id) });
     this.context.wake();
   }
 
@@ -77,7 +78,7 @@ export class NodeInbox implements PeerInbox {
   }
 
   reportSnapshot(id: NodeId, delivered: boolean): void {
-    this.options.inbox.report({ kind: "snapshot", id, delivered });
+    this.options.inbox.report({ kind: "snapshot", id: givenId(id), delivered });
     this.context.wake();
   }
 

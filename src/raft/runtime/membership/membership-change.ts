@@ -9,9 +9,11 @@ import {
 } from "../../../gen/eraftpb_pb.js";
 import { MembershipContextSchema } from "../../../gen/records/raft_pb.js";
 import { isSameAddress } from "../../../util/same-address.js";
+import { shown } from "../../../util/shown.js";
 import { assertNever } from "../../core/errors.js";
 import type { ProgressStatus } from "../../core/status.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
+import { givenId } from "../../shared/given-id.js";
 import type { CallOptions } from "../calls/calls.js";
 import { type ErrorFacts, withFacts } from "../error-facts.js";
 import { invalid, RaftNodeError } from "../errors.js";
@@ -57,9 +59,11 @@ export const MAX_ID = 2n ** 64n - 1n;
 
 /** @throws RaftNodeError `invalidArgument` */
 export function readNodeId(given: NodeId | number): NodeId {
-  const id = Number.isSafeInteger(given) ? BigInt(given) : given;
+  const id = givenId(given);
   if (typeof id === "bigint" && id > 0n && id <= MAX_ID) return id;
-  throw invalid(`${String(given)} is not a node id: ids are integers in [1, ${MAX_ID}]`);
+  throw invalid(
+    `${typeof id === "bigint" ? id : shown(id)} is not a node id: ids are integers in [1, ${MAX_ID}]`,
+  );
 }
 
 /** The leader's state against which a change is checked. */

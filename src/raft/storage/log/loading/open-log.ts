@@ -82,7 +82,7 @@ async function createLog(dir: string, identity: LogIdentity): Promise<void> {
 
 function requireIdentity({ clusterId, nodeId }: LogFolder): void {
   if (typeof clusterId !== "string") throw wrongType("clusterId", "a string", clusterId);
-  if (typeof nodeId !== "bigint") throw wrongType("nodeId", "a bigint, such as 1n", nodeId);
+  if (typeof nodeId !== "bigint") throw wrongType("nodeId", "an integer, as in 1 or 1n", nodeId);
   const bytes = Buffer.byteLength(clusterId);
   if (bytes === 0 || bytes > MAX_CLUSTER_ID_BYTES) {
     throw new RangeError(`clusterId must have 1 to ${MAX_CLUSTER_ID_BYTES} bytes of UTF-8, has ${bytes}`);
