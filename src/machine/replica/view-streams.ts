@@ -1,5 +1,5 @@
-// Opens the streams of views on a running node, and ends them when the node no longer follows its leader. One timer and one read
-// serve all of them, so an idle stream costs only its message of progress.
+// Opens the streams of views on a running node, and ends them when the node no longer follows its leader. One read confirms all of
+// them, so an idle stream costs only its message of progress.
 
 import { VIEW_PROGRESS_MS } from "../../protocol/views/view-stream.js";
 import type { ViewUpdatesOptions } from "../../protocol/views/view-types.js";
@@ -8,6 +8,7 @@ import { quarantined } from "../../raft/runtime/requests/request-errors.js";
 import { emptyContext } from "../../util/async-context.js";
 import type { Cancel } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
+import { SpreadInterval } from "../../util/spread.js";
 import { messageOf } from "../../util/thrown.js";
 import { NotYetReadable } from "../errors.js";
 import { notEnabled } from "../formats.js";
@@ -27,6 +28,7 @@ const CONFIRMATION = { consistency: "serializable", maxStalenessMs: 500, deadlin
 
 export class ViewStreams {
   readonly #stopping = new AbortController();
+  readonly #progress: SpreadInterval;
   /** Defined while a stream is open. */
   #cancelTimer: Cancel | undefined;
 
@@ -35,7 +37,8 @@ export class ViewStreams {
     readonly stateMachine: TypedStateMachine,
     readonly port: ReplicaServices,
   ) {
-    const { node } = port;
+    const { node, clock } = port;
+    this.#progress = new SpreadInterval(clock, VIEW_PROGRESS_MS);
     node.on(
       "divergence",
       () => node.isQuarantined === true && endAll(views.readers, quarantined("readDropped")),
@@ -73,14 +76,16 @@ export class ViewStreams {
       throw new NotYetReadable(notEnabled("a view", machine.since, migrationFailure));
     const reader = this.views.open(engine.backend, selection, () => {
       unlink();
+      stopProgress();
       if (this.views.readers.size > 0) return;
       this.#cancelTimer?.();
       this.#cancelTimer = undefined;
     });
     const unlink = onAbortOf(signal, () => reader.end());
-    this.#cancelTimer ??= emptyContext().runInAsyncScope(() =>
-      this.port.clock.every(VIEW_PROGRESS_MS, () => this.#tick()),
-    );
+    const stopProgress = emptyContext().runInAsyncScope(() => {
+      this.#cancelTimer ??= this.port.clock.every(VIEW_PROGRESS_MS, () => this.#tick());
+      return this.#progress.add(() => reader.requestProgress());
+    });
     if (signal.aborted) reader.end();
     return reader;
   }
@@ -89,7 +94,6 @@ export class ViewStreams {
   #tick(): void {
     this.views.trimBacklog();
     const readers = [...this.views.readers];
-    for (const reader of readers) reader.requestProgress();
     this.port
       .read(() => {}, CONFIRMATION)
       .catch((cause: unknown) => {

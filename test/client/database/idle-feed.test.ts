@@ -1,16 +1,22 @@
 // An idle feed in simulated time: the node reports its position, and the client reopens a stream that stays silent.
 
+import { create } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
 import { remoteDatabase } from "../../../src/client/database/remote-database.js";
-import { DatabaseService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import {
+  DatabaseChangesRequestSchema,
+  DatabaseService,
+  RaftMetricsService,
+} from "../../../src/gen/service_pb.js";
 import { encodeValue } from "../../../src/protocol/values/plain-data.js";
 import { exposedChanges, type FeedSource } from "../../../src/server/services/exposed/exposed-feed.js";
 import { checkExposure } from "../../../src/server/services/exposed/exposure.js";
 import { type FeedResponse, SharedResponses } from "../../../src/server/services/exposed/shared-responses.js";
 import { delay } from "../../../src/util/delay.js";
 import { systemClock } from "../../../src/util/system-clock.js";
+import { ProgressTimes } from "../../support/progress-times.js";
 import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { expose, shop } from "./shop.js";
 
@@ -52,7 +58,7 @@ function idleNode(leaderId: bigint | undefined): Parameters<typeof follow>[0] {
     },
   };
   const context = {
-    clock: systemClock,
+    clock: { ...systemClock },
     shared: new SharedResponses(),
     folders: () => ({ asOf: 0n, folders: new Map() }),
   };
@@ -64,6 +70,17 @@ test("an idle feed keeps its stream", async () => {
   const { requests } = follow(idleNode(1n));
   await vi.advanceTimersByTimeAsync(2 * MINUTE_MS);
   expect(requests).toHaveLength(1);
+});
+
+test("many idle feeds report their positions at different times, each every five seconds", async () => {
+  const serve = idleNode(1n);
+  const times = new ProgressTimes(Date.now);
+  const openedMs = Date.now();
+  for (let feed = 0; feed < 200; feed += 1)
+    void times.follow(serve(create(DatabaseChangesRequestSchema), new AbortController().signal));
+  await vi.advanceTimersByTimeAsync(15_000);
+  expect([times.longestWaitMs, times.countAfter(openedMs)]).toEqual([5_000, 600]);
+  expect(times.largestBurstAfter(openedMs)).toBeLessThanOrEqual(20);
 });
 
 test("a feed is reopened at its position if its node has no leader", async () => {

@@ -16,6 +16,7 @@ import { MessageType } from "../../../src/raft/core/index.js";
 import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";
 import { delay } from "../../../src/util/delay.js";
 import { systemClock } from "../../../src/util/system-clock.js";
+import { ProgressTimes } from "../../support/progress-times.js";
 import { idsIn, type Job, jobsRelease, MINE, type machine, stepsOf } from "./jobs.js";
 import { simulatedNodes } from "./simulated-nodes.js";
 
@@ -41,6 +42,22 @@ test.each(
     expect([view.isConnected, idsIn(view)]).toEqual([true, ["changed", "kept", "new"]]);
   },
 );
+
+test("many views get their progress at different times, and all end within 10 seconds of a partition", async () => {
+  const { cluster, to, advance, run } = await simulatedNodes();
+  await cluster.leader();
+  const times = new ProgressTimes(() => cluster.now);
+  const client = createClient(DatabaseService, to(1));
+  const streams = Promise.allSettled(Array.from({ length: 200 }, () => times.follow(client.view(REQUEST))));
+  await advance(10_000, () => times.countAfter(0) === 200);
+  const loadedMs = cluster.now;
+  await advance(8_000);
+  expect(times.longestWaitMs).toBeLessThanOrEqual(4_000);
+  expect(times.largestBurstAfter(loadedMs)).toBeLessThanOrEqual(20);
+  expect(times.countAfter(loadedMs)).toBe(400);
+  cluster.partition([1]);
+  expect(await run(streams, 10_000)).toMatchObject(Array(200).fill({ status: "rejected" }));
+});
 
 test("a view warns once of each outage that lasts for its deadline, and names the cause", async () => {
   const { cluster, connect, advance, run, warnings } = await simulatedNodes();

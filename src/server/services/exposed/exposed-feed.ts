@@ -12,6 +12,7 @@ import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
 import { errorOfKind } from "../../../rpc/failure-detail.js";
 import { waitsFor } from "../../../util/delay.js";
+import { spreadIdleMs } from "../../../util/spread.js";
 import type { Exposure } from "./exposure.js";
 import { historyIdOf, isSameHistory } from "./history-id.js";
 import { compacted, notExposed, toValue } from "./remote-output.js";
@@ -97,6 +98,7 @@ export async function* exposedChanges(
       throw new ChangesCompacted(index, source.stateMachine.history.compactedIndex, problem);
     }
     yield { ...progress(), tables: [...tables] };
+    const firstIdleMs = spreadIdleMs(clock, FEED_PROGRESS_MS);
     /** Defined while the reader does not know the position, which is behind a hidden change. */
     let dueMs: number | undefined;
     for (;;) {
@@ -106,7 +108,9 @@ export async function* exposedChanges(
       }
       const next = nextResponse();
       const endsWithin = waitsFor(next, clock);
-      while (!(await endsWithin(dueMs === undefined ? FEED_PROGRESS_MS : dueMs - clock.nowMs()))) {
+      let idleMs = firstIdleMs;
+      while (!(await endsWithin(dueMs === undefined ? idleMs : dueMs - clock.nowMs()))) {
+        if (dueMs === undefined) idleMs = FEED_PROGRESS_MS;
         // A node without a leader may be missing changes. Its silence makes the reader try again, perhaps on another node.
         if (dueMs !== undefined || source.node.leaderId !== undefined) yield progress();
         dueMs = undefined;

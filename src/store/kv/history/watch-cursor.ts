@@ -7,6 +7,7 @@ import { maxOf } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
+import { spreadIdleMs } from "../../../util/spread.js";
 import { MemoryShortage } from "../ranges/read-memory.js";
 import { readPart, type WatchPosition, type WatchQuery } from "./watch-reads.js";
 
@@ -30,7 +31,8 @@ export class WatchCursor implements WatchPosition {
   unfinished: WatchPosition["unfinished"];
   /** The revision of the last response. */
   #delivered: bigint;
-  #deliveredMs: number;
+  #markDueMs: number;
+  readonly #firstIdleMs: number;
   readonly #startRevision: bigint;
   #isReady = false;
   #isClosed = false;
@@ -44,11 +46,12 @@ export class WatchCursor implements WatchPosition {
     private readonly options: WatchCursorOptions,
     private readonly onReady: () => void,
   ) {
-    const { history, fromRevision, clock } = options;
+    const { history, fromRevision, clock, progressIntervalMs } = options;
     this.#startRevision = history.head;
     this.next = fromRevision === 0n ? history.head + 1n : fromRevision;
     this.#delivered = this.next - 1n;
-    this.#deliveredMs = clock.nowMs();
+    this.#firstIdleMs = spreadIdleMs(clock, progressIntervalMs);
+    this.#markDueMs = clock.nowMs() + this.#firstIdleMs;
     this.#continue();
   }
 
@@ -73,7 +76,7 @@ export class WatchCursor implements WatchPosition {
    *   `interruption`
    */
   step(): WatchResponse | MemoryShortage | undefined {
-    const { history, requireServing } = this.options;
+    const { history, requireServing, clock, progressIntervalMs } = this.options;
     if (history.ended) throw new RaftNodeError("nodeStopped", "this node is stopping: watch another one");
     requireServing();
     this.#skipUnrelated();
@@ -85,7 +88,9 @@ export class WatchCursor implements WatchPosition {
     const hasResponse = isMark || events.length > 0;
     if (hasResponse) {
       this.#delivered = this.next - 1n;
-      this.#deliveredMs = this.options.clock.nowMs();
+      // A change or a reminder may reach many watches at once. Only a mark that was due keeps them apart.
+      const isSpread = isMark && this.#untilMarkMs <= 0;
+      this.#markDueMs = clock.nowMs() + (isSpread ? progressIntervalMs : this.#firstIdleMs);
     }
     this.#continue();
     // `create` would copy the list, by which watches recognize events that they share.
@@ -134,8 +139,7 @@ export class WatchCursor implements WatchPosition {
   }
 
   get #untilMarkMs(): number {
-    const { clock, progressIntervalMs } = this.options;
-    return this.#deliveredMs + progressIntervalMs - clock.nowMs();
+    return this.#markDueMs - this.options.clock.nowMs();
   }
 
   /** A watch may begin in the future. */

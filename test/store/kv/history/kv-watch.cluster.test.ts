@@ -22,6 +22,7 @@ import {
 import { keySpan, prefixSpan } from "../../../../src/store/kv/kv-key-range.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
+import { ProgressTimes } from "../../../support/progress-times.js";
 import { propertyRuns } from "../../../support/property.js";
 import { appendEvents } from "../support.js";
 
@@ -473,6 +474,25 @@ test("progress is sent after an idle interval and covers unrelated revisions", a
     await clock.advance(1);
     expect(await next).toEqual([revision, 0]);
   }
+});
+
+test.each([
+  ["their opening", () => {}],
+  ["a change that they all receive", (history: KvHistory) => append(history, "k")],
+])("many watches report progress at different times after %s, each once in an interval", async (_, act) => {
+  const clock = new ManualClock();
+  const history = new KvHistory({}, clock);
+  const times = new ProgressTimes(() => clock.nowMs());
+  for (let watch = 0; watch < 200; watch += 1)
+    void times.follow(watchOf(history, { clock, progressIntervalMs: 10_000 }));
+  await clock.settle();
+  await clock.advance(1_000);
+  act(history);
+  await clock.settle();
+  const idleSinceMs = clock.nowMs();
+  await clock.advance(30_000);
+  expect([times.longestWaitMs, times.countAfter(idleSinceMs)]).toEqual([10_000, 600]);
+  expect(times.largestBurstAfter(idleSinceMs)).toBeLessThanOrEqual(20);
 });
 
 test("the progress interval runs from the last event, despite other wake-ups", async () => {
