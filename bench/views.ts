@@ -10,7 +10,8 @@ import { Contender, UNITS } from "./views/contender.js";
 /** Runs a step on one product after the other. */
 type InTurn = (step: (contender: Contender) => Promise<void>) => Promise<void>;
 
-const PACED = { moves: 100, movesAfterUnrelated: 20, intervalMs: 20 };
+/** A turn lasts for two intervals of progress, so that the 99th percentile includes their cost. */
+const PACED = { moves: 400, movesAfterUnrelated: 20, intervalMs: 20 };
 /** Every write reaches every reader here, so there are far fewer. */
 const ONE_RANGE = { partitions: 100, busyWrites: 48, pacedWrites: 4, intervalMs: 500 };
 
