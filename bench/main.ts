@@ -43,6 +43,7 @@ export { runReshapeNode } from "./service/reshape.js";
 export { runStorageOpen } from "./storage.js";
 export { runStoreNode } from "./store/child.js";
 export { runTableNode } from "./tables/child.js";
+export { runRowCostNode } from "./tables/row-costs.js";
 export { runUnaryServer } from "./transport.js";
 export { runViewsNode } from "./views/node.js";
 export { runViewsReaders } from "./views/readers.js";

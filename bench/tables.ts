@@ -1,4 +1,5 @@
-// Measures `table import` and `table export` on three nodes, and what the application notices of them. Then it measures `count` and `scan`.
+// Measures `table import` and `table export` on three nodes, and what the application notices of them. Then it measures `count` and `scan`,
+// and the CPU time for a row.
 
 import { createHash } from "node:crypto";
 import { createReadStream, createWriteStream } from "node:fs";
@@ -11,22 +12,36 @@ import { requireBuild } from "./placement/nodes.js";
 import { type Benchmark, median, type Report } from "./report.js";
 import { PATIENT, Processes } from "./service/processes.js";
 import type { Order, TableNodeCalls } from "./tables/child.js";
+import type { RowCostCalls } from "./tables/row-costs.js";
 
 const MIB = 1024 * 1024;
 
 export const tables: Benchmark = {
-  title: "importing, exporting, counting and scanning a table",
-  lists: { "table-rows": { text: "numbers of rows", default: [100_000, 1_000_000] } },
-  async run(report, _note, _options, { "table-rows": sizes = [] }) {
-    requireBuild();
-    for (const rows of sizes) {
+  title: "importing, exporting, counting and scanning a table, and the CPU time for a row",
+  options: { "cost-turns": { text: "turns of each measurement of CPU time, or 0 to skip them", default: 9 } },
+  lists: {
+    "table-rows": { text: "numbers of rows to import, or 0 to skip that", default: [100_000, 1_000_000] },
+  },
+  async run(report, _note, { "cost-turns": turns = 0 }, { "table-rows": sizes = [] }) {
+    for (const rows of sizes.filter((size) => size > 0)) {
+      requireBuild();
       const dir = await mkdtemp(join(tmpdir(), "tables-bench-"));
       await Processes.with((processes) => roundTrip(processes, dir, rows, report)).finally(() =>
         rm(dir, { recursive: true, force: true }),
       );
     }
+    if (turns > 0) await Processes.with((processes) => rowCosts(processes, turns, report));
   },
 };
+
+async function rowCosts(processes: Processes, turns: number, report: Report): Promise<void> {
+  const [node] = await processes.embedded<RowCostCalls>("runRowCostNode", "database", 1);
+  for (const { name, databaseMicros, lmdbMicros } of (await node?.call("measure", { turns })) ?? []) {
+    report(name, databaseMicros, "µs/row", { kind: "database" });
+    report(name, lmdbMicros, "µs/row", { kind: "lmdb" });
+    report(`${name}-ratio`, databaseMicros / lmdbMicros, "of lmdb's");
+  }
+}
 
 async function roundTrip(processes: Processes, dir: string, rows: number, report: Report): Promise<void> {
   const nodes = await processes.embedded<TableNodeCalls>("runTableNode", "database");
