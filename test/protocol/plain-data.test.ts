@@ -15,7 +15,9 @@ import {
   encodeValue,
 } from "../../src/protocol/values/plain-data.js";
 import { smallValueText } from "../../src/protocol/values/small-value.js";
+import { ValueDecoder } from "../../src/protocol/values/value-decoder.js";
 import { messageWithPath } from "../../src/protocol/values/value-path.js";
+import { parseJson } from "../../src/util/json.js";
 import { propertyRuns } from "../support/property.js";
 
 const KEYS = ["a", "b", "1", "0", "v", "toJSON", "constructor", "\n", "\\", "\ud800", "é"];
@@ -111,6 +113,17 @@ test("the fast encoder gives the same text or error as the general one, and runs
       );
     }),
     propertyRuns(),
+  );
+});
+
+test("the fast decoder gives the same value as the general one", () => {
+  fc.assert(
+    fc.property(anyValue, ({ root }) => {
+      const { text } = outcomeOf(() => encodeValue(root));
+      if (!text) return;
+      expect(encodeValue(decodeValue(text))).toBe(encodeValue(new ValueDecoder().decode(parseJson(text))));
+    }),
+    propertyRuns(300),
   );
 });
 

@@ -6,6 +6,29 @@ import { asBuffer, fromBase64 } from "./platform.js";
 /** One array of all objects would be copied in a single step whenever it grows. */
 const PAGE_OBJECTS = 8_192;
 
+/** No value decodes to this, so it tells that a function has left the JSON to another one. */
+export const UNDECODED: unique symbol = Symbol("undecoded");
+
+/** Returns the value of a tagged object, or `UNDECODED` if that contains other values or refers to one. */
+export function decodeLeaf({ $: kind, v: content }: Fields): unknown {
+  switch (kind) {
+    case "undefined":
+      return undefined;
+    case "number":
+      return Number(content);
+    case "bigint":
+      return BigInt(String(content));
+    case "date":
+      return new Date(Number(content));
+    case "bytes":
+      return fromBase64(String(content));
+    case "buffer":
+      return asBuffer(fromBase64(String(content)));
+    default:
+      return UNDECODED;
+  }
+}
+
 /** An array or object of the parsed JSON, whose values are being converted in place. */
 interface OpenJson {
   readonly json: object;
@@ -61,23 +84,12 @@ export class ValueDecoder {
   #begin(json: unknown): unknown {
     if (!isObject(json)) return json;
     if (Array.isArray(json) || !Object.hasOwn(json, "$")) return this.#enter(json, undefined);
+    const leaf = decodeLeaf(json as Fields);
+    if (leaf !== UNDECODED) return isObject(leaf) ? this.#visit(leaf) : leaf;
     const { $: kind, v: content } = json as Fields;
     switch (kind) {
-      case "undefined":
-        return undefined;
-      case "number":
-        return Number(content);
-      case "bigint":
-        return BigInt(String(content));
       case "ref":
         return this.#referenced(Number(content));
-      case "date":
-        return this.#visit(new Date(Number(content)));
-      case "bytes":
-      case "buffer": {
-        const bytes = fromBase64(String(content));
-        return this.#visit(kind === "buffer" ? asBuffer(bytes) : bytes);
-      }
       case "set":
         return this.#enter(content as unknown[], new Set());
       case "map":
