@@ -134,7 +134,7 @@ function fakeCluster(route: Route) {
     page: () => page.commands.write([]),
     PlacementClient: () => store.set("key", "value"),
   };
-  return { faults, seen, balancer, program, store, transport, write };
+  return { faults, seen, nodes, balancer, program, store, transport, write };
 }
 
 async function durationOf(call: Promise<unknown>): Promise<number> {
@@ -224,6 +224,19 @@ test("a client behind a balancer leaves a near node that is cut off for distant 
   faults.push(CUT_OFF, { probeMs: 3_000 }, { probeMs: 3_000 });
   await durationOf(write.program());
   expect(seen).toMatchObject({ writes: [0, 0, 1], moves: 1 });
+});
+
+test("a client behind a proxy that balances each request does not wait for a candidate's probe of a frozen node", async () => {
+  const { faults, seen, nodes, balancer, write } = fakeCluster("through a balancer");
+  await durationOf(write.program());
+  faults.push(CUT_OFF, FROZEN);
+  const turns = [1];
+  const next = (): Transport => nodes[turns.shift() ?? 2] ?? expect.fail();
+  balancer.connect = () => ({ ...(nodes[2] ?? expect.fail()), unary: (...call) => next().unary(...call) });
+  // The fake balancer cannot tell which node such a connection leads to.
+  balancer.pick = () => (seen.moves === 0 ? 0 : 2);
+  expect(await durationOf(write.program())).toBeLessThan(5_000);
+  expect(seen).toMatchObject({ writes: [0, 0, 2], moves: 1 });
 });
 
 test("a PlacementClient accepts the response of a node that it has left", async () => {
@@ -316,44 +329,72 @@ test.each([
   expect([errors, seen.streams]).toEqual([[], streams]);
 });
 
-test.each([
-  ["gets a slow response", false],
-  ["gets a slow response after one that repeats its position", true],
-])("a resumed stream %s, although each of its connections receives GOAWAY", async (_, repeatsPosition) => {
-  const node = createRouterTransport((router) =>
-    router.service(RaftMetricsService, { leader: () => ({ isLeader: true }) }).service(DatabaseService, {
-      async *changes({ after = 0n }, { signal }) {
-        if (repeatsPosition) yield { index: after };
-        for (let index = after + 1n; index <= 2n; index += 1n) {
-          await delay(systemClock, 7_000, signal);
-          signal.throwIfAborted();
-          yield { index };
-        }
-      },
-    }),
-  );
-  let calls = 0;
-  const stream: Transport["stream"] = (method, signal, timeoutMs, headers, input, values) => {
-    calls += 1;
-    values?.get(ON_CONNECTION)?.({ closed: true });
-    return node.stream(method, signal, timeoutMs, headers, input);
-  };
-  const dialer = { dial: () => ({ ...node, stream }), neverSent: () => false, close: async () => {} };
-  const options = { endpoints: [BALANCER] };
-  const transport = new FailoverTransport({ ...options, dialer, isBrowser: false }, options);
-  onTestFinished(() => transport.close());
-  const { changes } = createClient(DatabaseService, transport);
-  const responses = resumeStream(changes, { after: 0n }, ({ index }) => ({ after: index }), {
-    timeoutMs: 60_000,
+describe("a resumed stream whose connection receives GOAWAY", () => {
+  interface Timing {
+    /** How long the handler takes for each response. */
+    readonly pausesMs: readonly number[];
+    readonly goawayAtMs: number;
+    /** How long the caller takes for each response. */
+    readonly workMs?: number;
+  }
+
+  /** Reads the stream to its end, and resolves with the times of its calls. Only the first call's connection receives GOAWAY. */
+  async function callTimes({ pausesMs, goawayAtMs, workMs = 0 }: Timing): Promise<number[]> {
+    const node = createRouterTransport((router) =>
+      router.service(RaftMetricsService, { leader: () => ({ isLeader: true }) }).service(DatabaseService, {
+        async *changes({ after = 0n }, { signal }) {
+          for (let index = after; index < pausesMs.length; index += 1n) {
+            await delay(systemClock, pausesMs[Number(index)] ?? 0, signal);
+            signal.throwIfAborted();
+            yield { index: index + 1n };
+          }
+        },
+      }),
+    );
+    const startedMs = performance.now();
+    const times: number[] = [];
+    const stream: Transport["stream"] = (method, signal, timeoutMs, headers, input, values) => {
+      const connection = { closed: false };
+      if (times.length === 0) setTimeout(() => Object.assign(connection, { closed: true }), goawayAtMs);
+      times.push(performance.now() - startedMs);
+      values?.get(ON_CONNECTION)?.(connection);
+      return node.stream(method, signal, timeoutMs, headers, input);
+    };
+    const dialer = { dial: () => ({ ...node, stream }), neverSent: () => false, close: async () => {} };
+    const options = { endpoints: [BALANCER] };
+    const transport = new FailoverTransport({ ...options, dialer, isBrowser: false }, options);
+    onTestFinished(() => transport.close());
+    const { changes } = createClient(DatabaseService, transport);
+    const indexes: bigint[] = [];
+    const read = async (): Promise<void> => {
+      for await (const { index } of resumeStream(changes, { after: 0n }, ({ index }) => ({ after: index }))) {
+        indexes.push(index);
+        await delay(systemClock, workMs);
+      }
+    };
+    await Promise.all([read(), vi.advanceTimersByTimeAsync(400_000)]);
+    expect(indexes).toEqual(pausesMs.map((_, at) => BigInt(at + 1)));
+    return times;
+  }
+
+  test.each<[string, Timing]>([
+    ["each response takes less than a minute", { pausesMs: [59_000, 59_000, 59_000], goawayAtMs: 0 }],
+    ["most of its silence came before GOAWAY", { pausesMs: [0, 150_000], goawayAtMs: 91_000 }],
+    ["its caller is busy for minutes", { pausesMs: [0, 0], goawayAtMs: 0, workMs: 150_000 }],
+  ])("stays if %s", async (_, timing) => {
+    expect(await callTimes(timing)).toHaveLength(1);
   });
-  /** The number of calls that the stream has made when it reaches a position. */
-  const callsAt = new Map<bigint, number>();
-  const read = async (): Promise<void> => {
-    for await (const { index } of responses) if (!callsAt.has(index)) callsAt.set(index, calls);
-  };
-  await durationOf(read());
-  // The stream moves after 2 and 4 seconds, and begins with those times again once it has advanced.
-  expect([callsAt.get(1n), callsAt.get(2n)]).toEqual([3, 6]);
+
+  test.each<[string, Timing, number]>([
+    ["for the first response", { pausesMs: [100_000], goawayAtMs: 0 }, 0],
+    ["since GOAWAY", { pausesMs: [0, 100_000], goawayAtMs: 20_000 }, 20_000],
+    ["since the last response", { pausesMs: [30_000, 100_000], goawayAtMs: 0 }, 30_000],
+  ])("moves when its caller has waited a minute %s", async (_, timing, sinceMs) => {
+    const [, movedMs = 0, ...later] = await callTimes(timing);
+    expect(movedMs - sinceMs).toBeGreaterThanOrEqual(60_000);
+    expect(movedMs - sinceMs).toBeLessThan(65_000);
+    expect(later).toEqual([]);
+  });
 });
 
 test("a write that must not be repeated stays on a stuck node", async () => {

@@ -5,7 +5,7 @@ import { createServer, type ServerHttp2Session } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { createClient, type HandlerContext } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { clientDialer } from "../../src/client/client-dialer.js";
 import { clusterTransport } from "../../src/client/cluster/node.js";
 import { resumeStream } from "../../src/client/cluster/resume-stream.js";
@@ -13,7 +13,7 @@ import { remoteDatabase } from "../../src/client/database/remote-database.js";
 import { DatabaseService, KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { type Connection, connectionKey } from "../../src/rpc/connection.js";
 import { delay } from "../../src/util/delay.js";
-import { systemClock } from "../../src/util/system-clock.js";
+import { MAX_DELAY_MS, systemClock } from "../../src/util/system-clock.js";
 import { Wakeup } from "../../src/util/wakeup.js";
 import { serve } from "../server/services/nodes.js";
 import type { machine } from "./database/jobs.js";
@@ -81,7 +81,7 @@ test.each([false, true])("closing a client ends all of its connections (adopted:
   await Promise.all([dialer.close(), firstClosed, candidateClosed, expect(stream.next()).rejects.toThrow()]);
 });
 
-test("after GOAWAY, a stream with resumeStream moves to a new connection, and other streams stay", async () => {
+test("a minute after GOAWAY, a silent stream with resumeStream moves to a new connection, and other streams stay", async () => {
   const RESUMED = 1n;
   const opened: string[] = [];
   const openedOne = new Wakeup();
@@ -90,7 +90,7 @@ test("after GOAWAY, a stream with resumeStream moves to a new connection, and ot
     openedOne.wake();
     for (let reset = true; !signal.aborted; reset = false) {
       yield { index: 1n, revision: 1n, rowsText: "[]", reset, isComplete: true };
-      await delay(systemClock, 500, signal);
+      await delay(systemClock, name === "resumed" || name === "plain" ? MAX_DELAY_MS : 500, signal);
     }
   }
   const handler = connectNodeAdapter({
@@ -132,6 +132,14 @@ test("after GOAWAY, a stream with resumeStream moves to a new connection, and ot
   ];
   for (const stream of streams) read(stream).catch(() => {});
   await untilOpened(streams.length);
+
+  // The client reads a clock on which a minute passes every second. Its timers keep their pace.
+  const startedMs = performance.now();
+  const clock = vi.spyOn(systemClock, "nowMs").mockImplementation(() => {
+    const nowMs = performance.now();
+    return nowMs + 60_000 * Math.floor((nowMs - startedMs) / 1_000);
+  });
+  onTestFinished(() => clock.mockRestore());
 
   // The second move shows that the other streams have had more than enough time.
   for (const moves of [1, 2]) {

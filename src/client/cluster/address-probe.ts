@@ -1,6 +1,7 @@
 // Probes one address, and gets past a broken node if that address is a load balancer's, as any may be that no member has. A client
 // cannot choose its node there, but the balancer chooses again for a new connection, or for a new request.
 
+import type { Transport } from "@connectrpc/connect";
 import type { LeaderResponse } from "../../gen/service_pb.js";
 import type { CandidateConnection } from "../../rpc/dialing/peer-dialer.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
@@ -91,37 +92,38 @@ export class AddressProbe {
 
   /** Probes on a new connection, and moves there if its node is healthy. The current one may still serve serializable reads. */
   async #try(candidate: CandidateConnection, trouble: NodeTrouble): Promise<void> {
-    const { endpoint, nodes } = this;
     this.#hasCandidate = true;
-    const isBetter = await nodes
-      .askForLeader(candidate.transport, PROBE_TIMEOUT_MS)
-      .then(isHealthy, () => false);
+    const isBetter = await this.#firstResponse(candidate.transport).then(isHealthy, () => false);
     this.#hasCandidate = false;
     // The current node may have recovered in the meantime.
     if (!isBetter || this.#leaderlessSinceMs === undefined) return candidate.close();
     candidate.adopt();
     this.onMove();
-    this.#moveAttempts = this.watch.prepareMove(endpoint, trouble, true);
+    this.#moveAttempts = this.watch.prepareMove(this.endpoint, trouble, true);
     this.#noteHealthy();
   }
 
-  async #ask(timeoutMs: number, signal?: AbortSignal): Promise<LeaderResponse> {
-    return await this.nodes.askForLeader(this.nodes.dial(this.endpoint), timeoutMs, signal);
+  async #ask(timeoutMs: number, signal?: AbortSignal, candidate?: Transport): Promise<LeaderResponse> {
+    return await this.nodes.askForLeader(candidate ?? this.nodes.dial(this.endpoint), timeoutMs, signal);
   }
 
-  /** Sends extra probes while the first is late and calls have no other address. On a slow link, the first still wins. */
-  #firstResponse(): Promise<LeaderResponse> {
+  /**
+   * Sends extra probes while the first is late and calls have no other address. On a slow link, the first still wins.
+   * @param candidate is probed instead of the current connection. Its delay says nothing about the calls in flight
+   */
+  #firstResponse(candidate?: Transport): Promise<LeaderResponse> {
     const { endpoint, nodes } = this;
     const startedMs = backgroundClock.nowMs();
     const ending = new AbortController();
-    const first = this.#ask(PROBE_TIMEOUT_MS, ending.signal);
+    const first = this.#ask(PROBE_TIMEOUT_MS, ending.signal, candidate);
     return new Promise((resolve, reject) => {
       let cancelExtra: Cancel;
       const scheduleExtra = (sent: number): void => {
         const pauseMs = backoffMs(EXTRA_PROBES, sent, nodes.random) + this.#roundTripMs;
         cancelExtra = backgroundClock.after(pauseMs, () => {
           scheduleExtra(sent + 1);
-          if (!this.others.anyResponds()) this.#ask(HUNG_MS, ending.signal).then(overtake, () => {});
+          if (!this.others.anyResponds())
+            this.#ask(HUNG_MS, ending.signal, candidate).then(overtake, () => {});
         });
       };
       const overtake = async (response: LeaderResponse): Promise<void> => {
@@ -129,11 +131,13 @@ export class AddressProbe {
         const moveAttempts = this.watch.prepareMove(endpoint, "silent", false);
         resolve(response);
         // Only a node that stays silent while another responds is left.
-        if (!(await waitsFor(first, backgroundClock)(HUNG_MS)) && isHealthy(response)) moveAttempts();
+        const isSilent = !(await waitsFor(first, backgroundClock)(HUNG_MS));
+        if (isSilent && isHealthy(response) && candidate === undefined) moveAttempts();
         ending.abort();
       };
       const respond = (response: LeaderResponse): void => {
-        this.#roundTripMs = Math.min(backgroundClock.nowMs() - startedMs, EXTRA_PROBES.longestMs);
+        if (candidate === undefined)
+          this.#roundTripMs = Math.min(backgroundClock.nowMs() - startedMs, EXTRA_PROBES.longestMs);
         resolve(response);
       };
       scheduleExtra(0);

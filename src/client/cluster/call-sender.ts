@@ -129,18 +129,14 @@ export class CallSender {
     const single: MessageShape<I>[] = [];
     if (hasOneRequest(method))
       for await (const message of request.message) single.push(snapshotOf(method.input, message));
-    if (single[0] !== undefined) origin?.noteRequest(method.input, single[0]);
     const send: Send<StreamResponse<I, O>> = async (transport, { timeoutMs, headers }, endpoint) => {
       origin?.sending(this.#nodes);
       call.affinity?.noteAttempt(endpoint);
       const ending = abortedWith(request.signal, this.#nodes.closing);
       ending.signal.throwIfAborted();
       const isResumed = origin?.isResumed === true || call.affinity !== undefined;
-      const stream: WatchedStream = { canResume: isResumed || isIdempotent(method) };
-      const abandon = (trouble: NodeTrouble): void => {
-        if (origin !== undefined && trouble === "draining") origin.fruitlessMoves += 1;
-        ending.abort(troubleError(endpoint, trouble));
-      };
+      const stream: WatchedStream = { canResume: isResumed || isIdempotent(method), wait: {} };
+      const abandon = (trouble: NodeTrouble): void => ending.abort(troubleError(endpoint, trouble));
       const watch = (): Cancel =>
         this.#monitor.attempts.watch(endpoint, hasOneRequest(method) ? abandon : undefined, stream);
       const stopWatching = this.#needsProbe(call) ? watch() : delayed(timeoutMs / 4, watch);
@@ -148,7 +144,7 @@ export class CallSender {
       const values = createContextValues().set(REPORTS_PROGRESS, call.affinity !== undefined);
       if (origin?.isResumed === true && !origin.noticesSilence)
         values.set(ON_CONNECTION, (connection) => {
-          stream.draining = { connection, origin };
+          stream.connection = connection;
         });
       try {
         const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
@@ -168,7 +164,7 @@ export class CallSender {
           call.affinity.noteStream(endpoint);
           stopWatching();
         }
-        return { ...response, message: this.#responses(method, endpoint, first, messages) };
+        return { ...response, message: this.#responses(method, endpoint, stream, first, messages) };
       } catch (error) {
         ending.abort();
         throw error;
@@ -185,12 +181,16 @@ export class CallSender {
   async *#responses<T>(
     method: DescMethod,
     endpoint: string,
+    stream: WatchedStream,
     first: IteratorResult<T> | undefined,
     rest: AsyncIterator<T>,
   ): AsyncGenerator<T> {
     try {
-      for (let step = first ?? (await rest.next()); step.done !== true; step = await rest.next())
+      for (let step = first ?? (await rest.next()); step.done !== true; step = await rest.next()) {
+        stream.wait = undefined;
         yield step.value;
+        stream.wait = {};
+      }
     } catch (error) {
       this.#requireOpen();
       // Other nodes have not been tried, so no failure of this one is permanent.

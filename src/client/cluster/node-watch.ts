@@ -4,7 +4,6 @@
 import type { Cancel } from "../../util/clock.js";
 import { Bag } from "../../util/ring-map.js";
 import { systemClock } from "../../util/system-clock.js";
-import type { StreamOrigin } from "./stream-origin.js";
 
 /** Why another node, or a new connection, would serve a call better. */
 export type NodeTrouble = "silent" | "leaderless" | "stuck" | "draining";
@@ -18,13 +17,16 @@ interface NodeProbes {
 const CHECK_INTERVAL_MS = 1_000;
 /** An attempt is told of its node's trouble after this many consecutive checks have found it. */
 const MAX_FAILED_CHECKS = 2;
-const MAX_DOUBLINGS = 4;
+/** A closed connection sends no PINGs, so only a long silence suggests that it has died. Proxies close working ones every day. */
+const DRAINING_SILENCE_MS = 60_000;
 
 export interface WatchedStream {
   /** Whether the stream would go on elsewhere if this attempt were cancelled now. */
   canResume: boolean;
-  /** It is set if the stream should leave a connection that is closed to new calls, because nothing would notice its silence. */
-  draining?: { readonly connection: { readonly closed: boolean }; readonly origin: StreamOrigin };
+  /** It is set if nothing else would notice the stream's silence once this connection is closed to new calls. */
+  connection?: { readonly closed: boolean };
+  /** It is set while the caller waits for a response. `sinceMs` is when a check first found it waiting on a closed connection. */
+  wait: { sinceMs?: number } | undefined;
 }
 
 interface WatchedAttempt {
@@ -73,8 +75,7 @@ export class NodeWatch {
       if (node.attempts.size === 0) return;
       node.cancelCheck = systemClock.after(CHECK_INTERVAL_MS, check);
       for (const attempt of node.attempts.values()) {
-        const isDraining =
-          attempt.stream?.draining?.connection.closed === true && this.probes.isHealthy(endpoint);
+        const isDraining = isSilentWhileDraining(attempt.stream) && this.probes.isHealthy(endpoint);
         const trouble = isDraining ? "draining" : nodeTrouble;
         attempt.failedChecks = trouble === undefined ? 0 : attempt.failedChecks + 1;
         if (trouble !== undefined && attempt.failedChecks >= neededChecks(trouble, attempt.stream))
@@ -90,10 +91,14 @@ export class NodeWatch {
   }
 }
 
+function isSilentWhileDraining(stream: WatchedStream | undefined): boolean {
+  if (stream?.wait === undefined || stream.connection?.closed !== true) return false;
+  const nowMs = systemClock.nowMs();
+  stream.wait.sinceMs ??= nowMs;
+  return nowMs - stream.wait.sinceMs >= DRAINING_SILENCE_MS;
+}
+
 function neededChecks(trouble: NodeTrouble, stream: WatchedStream | undefined): number {
-  // A proxy may close connections more often than a slow stream advances.
-  const doublings = Math.min(stream?.draining?.origin.fruitlessMoves ?? 0, MAX_DOUBLINGS);
-  if (trouble === "draining") return MAX_FAILED_CHECKS * 2 ** doublings;
   // A stuck node has waited before it says so. Only a stream loses something by moving at once.
   return trouble === "stuck" && stream === undefined ? 1 : MAX_FAILED_CHECKS;
 }

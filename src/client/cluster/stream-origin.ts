@@ -1,7 +1,6 @@
 // Ends a server stream that cannot continue in the cluster where it began. Its request may hold a position, such as a log index,
 // after which another cluster would silently skip changes.
 
-import { clone, type DescMessage, equals, type Message } from "@bufbuild/protobuf";
 import { DISPLACED, OTHER_HISTORY } from "../known-cluster.js";
 import type { KnownNodes } from "../known-nodes.js";
 import { CannotContinue } from "./failures.js";
@@ -14,9 +13,6 @@ export class StreamOrigin {
   isResumed = false;
   /** Whether the caller does so too when the stream falls silent. */
   noticesSilence = false;
-  /** How often the stream has left a closing connection since it last advanced. */
-  fruitlessMoves = 0;
-  #lastRequest: Message | undefined;
   readonly #startedMs = performance.now();
   /** The history in which each transport first sent the request. */
   readonly #histories = new WeakMap<KnownNodes, number>();
@@ -29,15 +25,6 @@ export class StreamOrigin {
 
   static of(signal: AbortSignal | undefined): StreamOrigin {
     return (signal && resumed.get(signal)) ?? new StreamOrigin();
-  }
-
-  /** A response may only repeat the position, so the stream has advanced only if it continues with another request. */
-  noteRequest(schema: DescMessage, request: Message): void {
-    const last = this.#lastRequest ?? request;
-    // A request that contains NaN does not even equal its copy.
-    const isComparable = equals(schema, request, clone(schema, request));
-    if (isComparable && !equals(schema, last, request)) this.fruitlessMoves = 0;
-    this.#lastRequest = request;
   }
 
   sending(nodes: KnownNodes): void {
