@@ -12,12 +12,11 @@
 // A session that received GOAWAY is no longer the current one but finishes its streams. So does a silent one that has patient
 // calls. Every session keeps its `error` listener for life: Node emits errors long after the last call has ended.
 
-import {
-  type ClientHttp2Session,
-  type ClientHttp2Stream,
-  connect,
-  type OutgoingHttpHeaders,
-  type SecureClientSessionOptions,
+import type {
+  ClientHttp2Session,
+  ClientHttp2Stream,
+  OutgoingHttpHeaders,
+  SecureClientSessionOptions,
 } from "node:http2";
 import type { LookupFunction } from "node:net";
 import { backoffMs } from "../../util/backoff.js";
@@ -36,7 +35,7 @@ import { DrainingSessions } from "./draining-sessions.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
 import { PatientCalls, type SilenceListener } from "./patient-calls.js";
 import { type Proof, sharedResolver } from "./resolver.js";
-import { destroySoon } from "./safe-resets.js";
+import { connectSession, destroySoon } from "./safe-resets.js";
 import { unsentBytesOf } from "./write-progress.js";
 
 export type Http2SessionLimits = Pick<
@@ -114,15 +113,11 @@ const IDLE: Idle = { kind: "idle" };
 const CLOSED: Closed = { kind: "closed" };
 // A session may close between two calls; more than a few in a row mean that the peer closes every connection.
 const MAX_DIALS_PER_CALL = 3;
-/** If a link has been fast, an overdue handshake suggests a frozen node. A load balancer may pass the next connection to another. */
-const QUICK_REDIALS = 3;
 
 export class Http2Session {
   readonly authority: string;
   #state: State = IDLE;
   #failuresInARow = 0;
-  /** How many more overdue handshakes make way for a new one. */
-  #quickRedials: number;
   /** The first handshake that has made way. It races the later ones, because the link may only have become slow. */
   #overdue: Connecting | undefined;
   readonly #options: Http2SessionOptions;
@@ -136,7 +131,6 @@ export class Http2Session {
   constructor(options: Http2SessionOptions) {
     this.authority = new URL(options.authority).origin;
     this.#options = options;
-    this.#quickRedials = options.awaitsSlowHandshake === undefined ? 0 : QUICK_REDIALS;
     this.#draining = new DrainingSessions(options);
   }
 
@@ -297,6 +291,7 @@ export class Http2Session {
     for (const session of this.#openSessions) session.close();
     if (await endsWithin(clock, limits.closeGraceMs, closed)) return;
     for (const session of this.#openSessions) session.destroy(this.#closedError());
+    this.#forgetDestroyed();
   }
 
   #refuseCalls(): void {
@@ -331,8 +326,13 @@ export class Http2Session {
     return new TransportError("stopped", `the session with ${this.authority} was closed`);
   }
 
+  /** A destroyed session that has not emitted `close` may still have its socket. */
   #forgetDestroyed(): void {
-    for (const session of this.#openSessions) if (session.destroyed) this.#openSessions.delete(session);
+    for (const session of this.#openSessions) {
+      if (!session.destroyed) continue;
+      this.#openSessions.delete(session);
+      destroySoon(session, this.#closedError());
+    }
   }
 
   #enter(next: State): void {
@@ -346,7 +346,6 @@ export class Http2Session {
   #dial(calls: WaitingCalls = waitingCalls()): Connecting {
     const { limits, tls } = this.#options;
     let isResolving = false;
-    let isOverdue = false;
     const lookup: LookupFunction = (name, { all }, done) => {
       this.#name = name;
       this.#proofAtDial = sharedResolver.proofOf(name);
@@ -360,7 +359,7 @@ export class Http2Session {
         (error: Error) => done(error, []),
       );
     };
-    const session = connect(this.authority, {
+    const session = connectSession(this.authority, {
       lookup,
       ...tls?.(),
       maxSessionMemory: MAX_SESSION_MEMORY_MB,
@@ -375,7 +374,6 @@ export class Http2Session {
       (isFinal) => {
         const problem = `${this.authority} did not complete an HTTP/2 connection within ${limits.connectTimeoutMs} ms`;
         const error = new TransportError("frozen", problem);
-        isOverdue = true;
         if (isFinal) this.#lost(session, error);
         else if (connecting !== this.#overdue) this.#becameOverdue(connecting, error);
       },
@@ -389,10 +387,7 @@ export class Http2Session {
       if (!session.destroyed) session.setLocalWindowSize(limits.sessionWindowBytes);
     });
     // The first SETTINGS frame, not the TCP handshake, proves that the process is alive.
-    session.once("remoteSettings", () => {
-      if (!isOverdue) this.#quickRedials = QUICK_REDIALS;
-      this.#established(session);
-    });
+    session.once("remoteSettings", () => this.#established(session));
     session.on("goaway", () => {
       if (this.#current() !== session || this.#state.kind !== "ready") return;
       this.#enter(IDLE);
@@ -408,11 +403,10 @@ export class Http2Session {
     return connecting;
   }
 
+  /** Makes way for a new handshake, because a proxy may have lost this one, or passed it to a frozen node. */
   #becameOverdue(connecting: Connecting, error: TransportError): void {
     const isAwaited = this.#options.awaitsSlowHandshake?.() === true;
     if (!isAwaited) connecting.settle(error);
-    if (this.#quickRedials === 0) return;
-    this.#quickRedials -= 1;
     this.#overdue ??= connecting;
     this.#enter(isAwaited ? this.#dial(connecting) : this.#backOff(error));
     if (this.#overdue !== connecting) destroySoon(connecting.session, error);

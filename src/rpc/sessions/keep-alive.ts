@@ -101,21 +101,23 @@ export class KeepAlive {
     });
   }
 
-  #wait(baseMs: number): void {
-    const { clock } = this.options;
+  /** @param baseMs includes the allowance for an upload, which only data from the peer renews: the kernel also takes data for a frozen one */
+  #wait(baseMs: number, thisTimeMs: number = baseMs): void {
+    const { clock, limits } = this.options;
     const receivedAtMs = this.#receivedAtMs;
     const unsentBytes = unsentBytesOf(this.session);
     // Data that has overtaken a response shows the queue before that response does.
     const overtakenMs = receivedAtMs - (this.#sentMs[0] ?? receivedAtMs);
     const timeoutMs =
-      baseMs + Math.round(Math.min(Math.max(this.#roundTripMs, overtakenMs), MAX_ROUND_TRIP_MS));
+      thisTimeMs + Math.round(Math.min(Math.max(this.#roundTripMs, overtakenMs), MAX_ROUND_TRIP_MS));
     const cancel = clock.after(timeoutMs, () => {
       // After a stall of this process, the acknowledgement may be waiting in the socket, and must be read first.
       clock.soon(() => {
         if (this.#cancelTimeout !== cancel) return;
         const isWriting = hasWriteAdvanced(unsentBytes, unsentBytesOf(this.session));
-        if (this.#receivedAtMs === receivedAtMs && !isWriting) this.onSilence(timeoutMs);
-        else this.#wait(baseMs);
+        if (this.#receivedAtMs !== receivedAtMs) this.#wait(baseMs);
+        else if (isWriting) this.#wait(baseMs, limits.pingTimeoutMs);
+        else this.onSilence(timeoutMs);
       });
     });
     this.#cancelTimeout = cancel;

@@ -1,12 +1,31 @@
 // Resets streams and destroys sessions in a later turn. Both make Node.js flush the session, which is unsafe while it handles received
 // frames: Node.js 20 can loop until memory runs out, and later versions can abort. Any event handler or promise may run at that time.
 
-import { type ClientHttp2Session, type ClientHttp2Stream, constants } from "node:http2";
+import {
+  type ClientHttp2Session,
+  type ClientHttp2Stream,
+  connect,
+  constants,
+  type SecureClientSessionOptions,
+} from "node:http2";
 import { addAbortSignal } from "node:stream";
 
+const socketControllers = new WeakMap<ClientHttp2Session, AbortController>();
+
+/** Opens a session whose socket `destroySoon` can destroy. Node.js exposes only a proxy of it, but passes the signal to the real one. */
+export function connectSession(authority: string, options: SecureClientSessionOptions): ClientHttp2Session {
+  const controller = new AbortController();
+  const withSignal = { ...options, signal: controller.signal };
+  const session = connect(authority, withSignal);
+  socketControllers.set(session, controller);
+  return session;
+}
+
+/** Also destroys the socket, which would otherwise keep the process alive until a frozen peer has read everything and closed its end. */
 export function destroySoon(session: ClientHttp2Session, reason: Error): void {
   setImmediate(() => {
     if (!session.destroyed) session.destroy(reason);
+    socketControllers.get(session)?.abort(reason);
   });
 }
 

@@ -1,8 +1,10 @@
 // Tests the exact conditions of each state transition of a session, using a manual clock.
 
 import { once } from "node:events";
+import type { Http2Session } from "node:http2";
 import type { Socket } from "node:net";
 import { describe, expect, it, onTestFinished } from "vitest";
+import type { Http2SessionOptions } from "../../../src/rpc/sessions/http2-session.js";
 import { SharedSession } from "../../../src/rpc/sessions/shared-session.js";
 import { EarlierFailure, TransportError } from "../../../src/rpc/transport-errors.js";
 import { rawServer, wireTo } from "../../raft/transport/support/sockets.js";
@@ -18,6 +20,7 @@ import {
 
 const MIB = 1024 * 1024;
 const SLOW_LINK_MS = 5_000;
+const SLOW_LINK_BYTES_PER_MS = 125;
 const EMPTY_SETTINGS = Uint8Array.of(0, 0, 0, 4, 0, 0, 0, 0, 0);
 const RESTARTED = new TransportError("killed", "the peer restarted");
 
@@ -38,6 +41,32 @@ async function open() {
   const { clock, session } = sessionWithManualClock(wire.port, { onDisconnect });
   const request = () => server.streamOf(session.request("POST", "/any", {}));
   return { server, wire, clock, session, request, stream: await request(), losses: () => losses };
+}
+
+/** Creates a session with a pending write of 100 MiB, to a peer that reads only when the test says so. */
+async function writing(options: Partial<Http2SessionOptions> = {}) {
+  // SETTINGS and WINDOW_UPDATE, which both allow 1 GiB.
+  const preface = Buffer.from("000006040000000000000440000000" + "00000408000000000040000000", "hex");
+  const sockets: Socket[] = [];
+  const server = await rawServer((socket) => sockets.push(socket.pause()) && socket.write(preface));
+  onTestFinished(() => server.close());
+  const { clock, session } = sessionWithManualClock(server.port, options);
+  const stream = (await session.request("POST", "/any", {})).on("error", () => {});
+  stream.write(Buffer.alloc(100 * MIB));
+  const connection = stream.session ?? expect.fail();
+  await expectSoon(clock, () => connection.socket.bytesWritten).toBeGreaterThan(100 * MIB);
+  const socket = sockets[0] ?? expect.fail();
+  /** Reads more than the kernels' buffers hold. */
+  const readMore = async (): Promise<void> => {
+    for (const end = socket.bytesRead + 20 * MIB; socket.bytesRead < end; )
+      if (socket.read() === null) await once(socket, "readable");
+  };
+  return { clock, session, connection, readMore };
+}
+
+/** Node.js emits this event once the socket is closed. */
+function closeOf(connection: Http2Session | undefined): Promise<void> {
+  return new Promise((resolve) => connection?.once("close", resolve));
 }
 
 describe("a drained session", () => {
@@ -157,40 +186,30 @@ describe("a session on a slow link", () => {
     expect([await session.maxStreams(), wire.accepted()]).toEqual([100, 1]);
   });
 
-  it("redials at once if the link has been fast, but allows for a slow one after three attempts", async () => {
-    const wire = await wireTo((await scriptedServer()).port);
-    onTestFinished(() => wire.close());
-    const { clock, session } = sessionWithManualClock(wire.port);
-    await session.maxStreams();
-    session.reset(RESTARTED);
-    wire.freeze();
-    const states: string[] = [];
-    for (const connections of [2, 3, 4, 5]) {
+  it("races every overdue handshake, however many have failed", async () => {
+    const sockets: Socket[] = [];
+    const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
+    onTestFinished(() => server.close());
+    const { clock, session } = sessionWithManualClock(server.port);
+    for (let dials = 1; dials <= 12; dials += 1) {
       session.endBackoff();
       const failure = failureOf(session.maxStreams());
-      await expectSoon(clock, () => wire.accepted()).toBe(connections);
-      await new Promise((resolve) => setImmediate(resolve));
+      await expectSoon(clock, () => sockets).toHaveLength(dials);
       await clock.advance(LIMITS.connectTimeoutMs);
-      await failure;
-      states.push(session.state);
+      expect(await failure).toMatchObject({ failure: "frozen" });
     }
-    expect(states).toEqual(["backingOff", "backingOff", "backingOff", "connecting"]);
+    // The first handshake has reached its own limit, and the next overdue one has taken its place.
+    await expectSoon(clock, () => sockets.filter(({ destroyed }) => !destroyed)).toEqual([sockets[9]]);
   });
 
   it.each([
     ["wins if it completes first", 0],
     ["is closed if the next one completes first", 1],
-  ])("keeps an overdue handshake on a link that has been fast, which %s", async (_, winner) => {
+  ])("keeps an overdue handshake, which %s", async (_, winner) => {
     const sockets: Socket[] = [];
     const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
     onTestFinished(() => server.close());
     const { clock, session } = sessionWithManualClock(server.port);
-    const fast = session.maxStreams();
-    await expectSoon(clock, () => sockets).toHaveLength(1);
-    sockets.pop()?.write(EMPTY_SETTINGS);
-    await fast;
-    session.reset(RESTARTED);
-
     const failure = failureOf(session.maxStreams());
     await expectSoon(clock, () => sockets).toHaveLength(1);
     await clock.advance(LIMITS.connectTimeoutMs);
@@ -212,10 +231,7 @@ describe("a session on a slow link", () => {
     ["the second handshake is reset", { timeouts: 1, reset: 1, open: [0], winner: 0 }],
     ["the first handshake is reset", { timeouts: 1, reset: 0, open: [1], winner: 1 }],
     ["the first handshake outlasts three more", { timeouts: 3, open: [0, 3], winner: 0 }],
-    [
-      "the fourth handshake is overdue, because no fifth replaces it",
-      { timeouts: 4, open: [0, 3], winner: 3 },
-    ],
+    ["only the sixth handshake completes", { timeouts: 5, open: [0, 5], winner: 5 }],
   ])("a call that waits for a slow link succeeds if %s", async (_, { timeouts, reset, open, winner }) => {
     const sockets: Socket[] = [];
     const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
@@ -225,7 +241,7 @@ describe("a session on a slow link", () => {
     const call = session.maxStreams();
     for (let passed = 0; passed <= timeouts; passed += 1) {
       if (passed > 0) await clock.advance(LIMITS.connectTimeoutMs);
-      await expectSoon(clock, () => sockets).toHaveLength(Math.min(passed + 1, 4));
+      await expectSoon(clock, () => sockets).toHaveLength(passed + 1);
     }
     if (reset !== undefined) {
       sockets[reset]?.resetAndDestroy();
@@ -242,7 +258,7 @@ describe("a session on a slow link", () => {
   it("gives the connection up at its own limit", async () => {
     const { clock, session } = await overdue();
     await clock.advance(SLOW_LINK_MS - LIMITS.connectTimeoutMs - 1);
-    expect(session.state).toBe("connecting");
+    expect(clock.timerCount).toBe(1);
     await clock.advance(1);
     expect([session.state, clock.timerCount]).toEqual(["backingOff", 0]);
   });
@@ -348,28 +364,26 @@ describe("a ready session", () => {
   );
 
   it("stays open while its peer reads a large write slowly, and fails when that stops", async () => {
-    // SETTINGS and WINDOW_UPDATE, which both allow 1 GiB.
-    const preface = Buffer.from("000006040000000000000440000000" + "00000408000000000040000000", "hex");
-    const sockets: Socket[] = [];
-    const server = await rawServer((socket) => sockets.push(socket.pause()) && socket.write(preface));
-    onTestFinished(() => server.close());
-    const { clock, session } = sessionWithManualClock(server.port);
-    const stream = (await session.request("POST", "/any", {})).on("error", () => {});
-    stream.write(Buffer.alloc(100 * MIB));
-    const connection = stream.session ?? expect.fail();
-    await expectSoon(clock, () => connection.socket.bytesWritten).toBeGreaterThan(100 * MIB);
-    /** Reads more than the kernels' buffers hold. */
-    const readMore = async (socket: Socket): Promise<void> => {
-      for (const end = socket.bytesRead + 20 * MIB; socket.bytesRead < end; )
-        if (socket.read() === null) await once(socket, "readable");
-    };
+    const { clock, session, readMore } = await writing();
     await clock.advance(LIMITS.pingIntervalMs);
     for (const round of [1, 2]) {
-      await readMore(sockets[0] ?? expect.fail());
+      await readMore();
       await clock.advance(LIMITS.pingTimeoutMs);
       expect(session.state, `round ${round}`).toBe("ready");
     }
     await expect.poll(() => clock.advance(LIMITS.pingTimeoutMs).then(() => session.state)).toBe("backingOff");
+  });
+
+  it("allows for an upload only once, although its write has advanced", async () => {
+    const { clock, session, readMore } = await writing({ carriesUploads: true });
+    const allowanceMs = Math.floor(LIMITS.streamWindowBytes / SLOW_LINK_BYTES_PER_MS);
+    await clock.advance(LIMITS.pingIntervalMs);
+    await readMore();
+    await clock.advance(LIMITS.pingTimeoutMs + allowanceMs);
+    expect(session.state).toBe("ready");
+    // The kernel may still take some data, which extends the wait again.
+    await clock.advance(allowanceMs - 1);
+    expect(session.state).toBe("backingOff");
   });
 
   it("increases its backoff from a freezing peer until a call gets a response", async () => {
@@ -432,6 +446,37 @@ describe("a ready session", () => {
 });
 
 describe("a closing session", () => {
+  it.each(["close", "reset"])("closes its socket on %s, although a write is pending", async (event) => {
+    const { clock, session, connection } = await writing();
+    const closed = closeOf(connection);
+    if (event === "reset") session.reset(RESTARTED);
+    else await Promise.all([session.close(), clock.advance(LIMITS.closeGraceMs)]);
+    await closed;
+  });
+
+  it.each(["in use", "drained"])("closes a socket that is %s, although its peer never does", async (use) => {
+    const server = await rawServer((socket) => socket.pause().write(EMPTY_SETTINGS));
+    onTestFinished(() => server.close());
+    const { clock, session } = sessionWithManualClock(server.port);
+    const stream = await session.request("POST", "/any", {});
+    const closed = closeOf(stream.session);
+    await once(stream.destroy(), "close");
+    if (use === "drained") void session.drain();
+    await Promise.all([session.close(), clock.advance(LIMITS.closeGraceMs), closed]);
+  });
+
+  it("delivers a large request that is still being written", async () => {
+    const { session, stream } = await open();
+    let received = 0;
+    stream.there.on("data", (piece: Buffer) => {
+      received += piece.length;
+    });
+    stream.there.on("end", () => stream.there.respond({ ":status": 200 }, { endStream: true }));
+    stream.here.resume().end(Buffer.alloc(8 * MIB));
+    await session.close();
+    expect(received).toBe(8 * MIB);
+  });
+
   it.each(["earlier", "present"])(
     "waits for the last call on its %s connection and cannot be reopened",
     async (which) => {
