@@ -30,6 +30,7 @@ export type TestOptions = Partial<
     | "tickIntervalMs"
     | "leaseReads"
     | "isAwaited"
+    | "isStateStalled"
     | "fastFirstElection"
     | "liveness"
     | "transport"

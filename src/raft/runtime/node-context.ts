@@ -15,6 +15,8 @@ export interface NodeContext {
   /** Undefined if no leader is known. */
   readonly leaderId: NodeId | undefined;
   readonly space: SpaceState;
+  /** Whether the log is large, and a stalled write of the state prevents its compaction. It must not grow then, as groups share it. */
+  readonly isLogBlocked: boolean;
   /** Schedules a cycle after the pending events have been handled. */
   wake(): void;
   /** Runs a cycle now. It must not be called from within one. */

@@ -184,6 +184,8 @@ export interface RaftNodeOptions {
    * or after a short delay, which halves the messages of sequential writes. Default: always true.
    */
   readonly isAwaited?: (() => boolean) | undefined;
+  /** @internal Whether a write of the state has stalled, and is still awaited. Default: never. */
+  readonly isStateStalled?: (() => boolean) | undefined;
   /**
    * Whether the group may add this node again after removing it. A removed node then still starts if its log continues after the
    * removal, because the group may already count on those entries. Default false.

@@ -147,6 +147,11 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.impairment;
   }
 
+  /** @internal Whether this node appends no commands until a stalled write of its state returns. */
+  get isLogBlocked(): boolean {
+    return this.#runtime.isLogBlocked;
+  }
+
   /** @internal See `NodeStatus.stuck`. */
   get stuck(): Stuck | undefined {
     return this.#runtime.progress.stuck;

@@ -228,6 +228,10 @@ export class Runtime implements NodeContext {
     return this.options.log.space?.state ?? "ok";
   }
 
+  get isLogBlocked(): boolean {
+    return this.options.log.space?.isLogLarge === true && this.options.isStateStalled?.() === true;
+  }
+
   get impairment(): Impairment | undefined {
     if (this.state !== "running") return undefined;
     return this.options.applyGuard?.hold?.impairment ?? this.#health.impairment;

@@ -63,6 +63,8 @@ export async function openGroup<M extends StateMachine>(
       if ("expose" in options && isExposeOption(options.expose)) host.access.openAccess.check("expose");
     }
     const started = await startNode(startup, storage);
+    // Cleanup runs in reverse order, so the node does not wait for a stalled write while it stops.
+    cleanup.add(async () => storage.awaitedWrites?.end());
     if (id === 0n) host.catchUpBy(() => catchUp(started));
     const { client } = started;
     const group: RaftGroup<M> = {

@@ -7,6 +7,7 @@ import { completeCompaction } from "../../raft/runtime/options.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import type { GroupLog } from "../../raft/storage/group-log.js";
 import { SnapshotFiles } from "../../raft/storage/snapshots/snapshot-files.js";
+import { AwaitedWrites } from "../../raft/storage/state/stalled-writes.js";
 import { groupFolder } from "../process/host-folder.js";
 import type { StoreRules } from "../security/access.js";
 import { bootstrapIfNew, emptyBootstrap } from "./bootstrap-log.js";
@@ -19,6 +20,8 @@ export interface GroupStorage<M extends StateMachine> {
   readonly snapshots: SnapshotFiles;
   readonly stateMachine: M;
   readonly guard: PoisonGuard;
+  /** Undefined in a process with one group, where a stalled write of the state fails. */
+  readonly awaitedWrites: AwaitedWrites | undefined;
   /** The access rules that the store adds. */
   readonly rules: StoreRules | undefined;
   /** Transfers ownership to the caller, which must then close the storage. */
@@ -54,6 +57,11 @@ export async function openStorage<M extends StateMachine>({
   const keepLogOpen = cleanup.add(() => log.close());
   await bootstrapIfNew(id, log, snapshots, begin);
   const stateDir = join(folder, options.stateDir ?? "state");
+  const awaitedWrites = host.manyGroups ? new AwaitedWrites(stateDir, logger) : undefined;
+  const stopAwaiting = async (): Promise<void> => awaitedWrites?.end();
+  // The process may close while this group is still opening.
+  const unlink = host.cleanup.add(stopAwaiting);
+  cleanup.add(() => stopAwaiting().then(unlink));
   const stateMachine = await options.stateMachine(stateDir);
   if (typeof stateMachine?.appliedIndex !== "bigint") {
     throw invalid(
@@ -79,5 +87,6 @@ export async function openStorage<M extends StateMachine>({
     keepLogOpen();
     keepStateMachineOpen();
   };
-  return { log, snapshots, stateMachine, guard, rules: options.storeRules?.(stateMachine), release };
+  const rules = options.storeRules?.(stateMachine);
+  return { log, snapshots, stateMachine, guard, awaitedWrites, rules, release };
 }

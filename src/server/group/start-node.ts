@@ -41,7 +41,7 @@ const COPY_WARNING_TIMEOUTS = 5;
 /** @throws NodeRemoved if this node was removed from the group, or StorageFault */
 export async function startNode<M extends StateMachine>(
   { id, host, options, logger, cleanup }: GroupStartup<M>,
-  { log, snapshots, stateMachine, guard, rules, release }: GroupStorage<M>,
+  { log, snapshots, stateMachine, guard, awaitedWrites, rules, release }: GroupStorage<M>,
 ): Promise<StartedNode> {
   const { clock, network } = host;
   const { id: nodeId, clusterId } = host.options;
@@ -80,6 +80,7 @@ export async function startNode<M extends StateMachine>(
     preferredLeader: (candidates) =>
       preferredLeader(id, node.membership.voters, (voter) => candidates.includes(voter)),
     isAwaited: () => stateMachine.isWatched !== false || calls?.isInUse !== false,
+    isStateStalled: () => awaitedWrites?.hasStalled === true,
     traceProposal: host.tracing?.proposalsOf(clusterId, nodeId, id),
     limits: options.nodeLimits,
     compaction: options.compaction,

@@ -8,7 +8,6 @@ import { readInvitation } from "../../raft/runtime/bootstrap/readmission.js";
 import { invalid, NodeRemoved } from "../../raft/runtime/errors.js";
 import { isJoint, NO_MEMBERSHIP } from "../../raft/runtime/membership/membership.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
-import { awaitStalledWrites } from "../../raft/storage/state/stalled-writes.js";
 import { isMemberCall } from "../../raft/transport/group-calls.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { requireDialable } from "../../rpc/dialing/address.js";
@@ -90,9 +89,6 @@ export async function startRaftHost<M extends StateMachine>(
       return settings;
     };
     const groups: HostedGroups<M> = new HostedGroups(host, settingsOf, (id) => directory.isDeleted(id));
-    // Cleanup runs in reverse order, so the groups do not wait for a stalled write while they close.
-    const stopAwaiting = awaitStalledWrites(host.options.dataDir, host.logger);
-    host.cleanup.add(async () => stopAwaiting());
     const views = () => groups.listAll().map(viewOf);
     const directory = await Directory.open(host, {
       zone: options.zone ?? "",

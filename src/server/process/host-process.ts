@@ -53,6 +53,7 @@ import { type SplitRecords, splitRecordsIn } from "./split-records.js";
 
 export interface HostProcess {
   readonly options: ListeningOptions;
+  readonly manyGroups: boolean;
   readonly clock: Clock;
   /** The clock that makes the groups tick together. */
   readonly groupClock: Clock;
@@ -156,6 +157,7 @@ export async function prepareProcess<T>(
     });
     return await start({
       ...common,
+      manyGroups,
       certificates,
       ...callers,
       ...folder,

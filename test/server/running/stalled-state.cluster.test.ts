@@ -2,8 +2,16 @@
 
 import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { defineDatabase, embedRaftNode, type RaftGroup, startRaftHost, table } from "../../../src/index.js";
+import {
+  defineDatabase,
+  embedRaftNode,
+  type RaftGroup,
+  type RaftHost,
+  startRaftHost,
+  table,
+} from "../../../src/index.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports.js";
+import { SpaceGuard } from "../../../src/raft/storage/space-guard.js";
 import { StateEnvironment } from "../../../src/raft/storage/state/state-environment.js";
 import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
@@ -36,7 +44,7 @@ const machine = defineDatabase({
 });
 
 interface Replica {
-  readonly host: { close(): Promise<void>; groups(): readonly { readonly state: string }[] };
+  readonly host: Pick<RaftHost<StateMachine>, "close" | "deleteGroup" | "groups" | "httpAddress">;
   readonly group: Pick<RaftGroup<StateMachine>, "node" | "stateMachine">;
   readonly dataDir: string;
   readonly logger: RecordingLogger;
@@ -51,6 +59,7 @@ function optionsOf({ id, address }: TestAddress, dataDir = temporaryFolder()) {
     id,
     clusterId: "c",
     listen: address,
+    http: "127.0.0.1:0",
     dataDir,
     logger: new RecordingLogger(),
   };
@@ -166,6 +175,47 @@ describe.each([
     await expect.poll(() => hanging.group.node.applied).toBeGreaterThanOrEqual(healthy.group.node.applied);
     await expect.poll(() => hanging.group.node.stuck).toBeUndefined();
     expect(await hanging.get("last")).toBe("2");
+  });
+
+  test("appends nothing to a large log while its write hangs, and its host stays ready", async () => {
+    const members = await addressesFor(3);
+    const [hanging, healthy] = await Promise.all(members.map((self) => start(self, members)));
+    if (hanging === undefined || healthy === undefined) throw new Error("a host is missing");
+    await hanging.put("first", "1");
+    await hanging.get("first");
+    const release = hangStates(hanging.dataDir);
+    await healthy.put("second", "2");
+    await expectStall(hanging);
+    vi.spyOn(SpaceGuard.prototype, "isLogLarge", "get").mockReturnValue(true);
+    // A leader hands over first.
+    await healthy.put("third", "3");
+    const { node } = hanging.group;
+    const { lastIndex } = node.status();
+    const dropped = node.metrics.counters.messagesDropped;
+    await healthy.put("last", "4");
+    await expect.poll(() => node.metrics.counters.messagesDropped).toBeGreaterThan(dropped);
+    expect(node.status()).toMatchObject({ lastIndex, space: "ok" });
+    const readyz = `http://127.0.0.1:${hanging.host.httpAddress?.port}/readyz`;
+    await expect.poll(async () => (await fetch(readyz)).text()).toBe("ok\n");
+
+    release();
+    await expect.poll(() => node.applied).toBeGreaterThanOrEqual(healthy.group.node.applied);
+    await expect.poll(() => node.stuck).toBeUndefined();
+    expect(await hanging.get("last")).toBe("4");
+  });
+
+  test("is deleted without waiting for a write that never returns", async () => {
+    const replica = await startAlone(start);
+    await replica.put("a", "1");
+    hangStates(replica.dataDir);
+    await replica.put("b", "2");
+    await expectStall(replica);
+    await replica.host.deleteGroup(1);
+    expect(replica.host.groups()).toEqual([]);
+    expect(replica.logger.lines.map(({ fields }) => fields)).not.toContainEqual({
+      error: expect.objectContaining({ message: expect.stringContaining("did not close within") }),
+      group: "1",
+    });
   });
 
   test("closes without waiting for a write that never returns, and loses nothing", async () => {

@@ -24,7 +24,8 @@ const BULK_TIMEOUTS = 6;
  */
 const DECLINE_SHARE = 0.5;
 
-export interface HealthContext extends Pick<NodeContext, "clock" | "logger" | "metrics" | "space"> {
+export interface HealthContext
+  extends Pick<NodeContext, "clock" | "isLogBlocked" | "logger" | "metrics" | "space"> {
   readonly events: Pick<EventHub, "emit">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "limits" | "tickIntervalMs">;
   readonly isStateLost: boolean;
@@ -86,7 +87,8 @@ export class Health {
   /** Whether this node could serve writes as the leader. */
   get isFitToLead(): boolean {
     const isSlow = this.#isSlow || this.#diskLag.isLagging;
-    return this.context.space === "ok" && !isSlow && this.#impairment === undefined;
+    const hasSpace = this.context.space === "ok" && !this.context.isLogBlocked;
+    return hasSpace && !isSlow && this.#impairment === undefined;
   }
 
   /** See `NodeStatus.slowWriteMs`. */
@@ -118,6 +120,7 @@ export class Health {
     const isBehind = this.#diskLag.check(writes, nowMs, this.gapMs);
     if (this.#impairment !== undefined) automaticTransfer.consider(this.#impairment.kind);
     if (isBehind) automaticTransfer.consider("diskLags");
+    if (this.context.isLogBlocked) automaticTransfer.consider("logBlocked");
     return isBehind;
   }
 

@@ -8,7 +8,7 @@ import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { CommitBeyondLog, MessageInvalid } from "../../core/errors.js";
 import { toMessage } from "../../core/input/records.js";
 import type { RawNode } from "../../core/raw-node.js";
-import type { LogIndex, NodeId } from "../../core/types.js";
+import { type LogIndex, minOf, type NodeId } from "../../core/types.js";
 import { DataLossDetected } from "../errors.js";
 import { BOOTSTRAP_INDEX, isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
@@ -34,6 +34,7 @@ export interface MessageGateOptions {
   readonly reads: Pick<Reads, "forfeitLease">;
   /** The last index that the log has accepted. It covers every acknowledged entry. */
   readonly lastIndex: () => LogIndex;
+  readonly committedIndex: () => LogIndex;
   readonly appliedIndex: () => LogIndex;
   /** The node does not vote before this time, because it may have granted a lease before it restarted. */
   readonly votesFromMs: number;
@@ -43,6 +44,7 @@ interface GateContext extends NodeContext, Pick<MessageGateOptions, "peers"> {
   readonly options: Pick<RaftNodeOptions, "id" | "log" | "leaseReads">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
   readonly requests: Pick<MessageGateOptions, "reads">;
+  readonly commit: LogIndex;
   readonly applied: LogIndex;
 }
 
@@ -56,6 +58,7 @@ export function createMessageGate(context: GateContext, guards: MessageGateOptio
     guards,
     reads: context.requests.reads,
     lastIndex: () => log.storage.lastIndex(),
+    committedIndex: () => context.commit,
     appliedIndex: () => context.applied,
     votesFromMs: mayHaveGrantedLease ? context.clock.nowMs() + context.settings.electionTimeoutMs : 0,
   });
@@ -65,7 +68,7 @@ export class MessageGate {
   #warnedMs: Map<string, number> | undefined;
 
   constructor(
-    private readonly context: Pick<NodeContext, "clock" | "logger" | "metrics" | "space">,
+    private readonly context: Pick<NodeContext, "clock" | "isLogBlocked" | "logger" | "metrics" | "space">,
     private readonly options: MessageGateOptions,
   ) {}
 
@@ -167,8 +170,11 @@ export class MessageGate {
   }
 
   /** The leader resends dropped entries until they fit. That is better than a failed write, which would stop the node. */
-  #hasSpaceFor({ msgType, entries }: Message): boolean {
-    const bringsEntries = msgType === MessageType.MsgAppend && entries.length > 0;
-    return !bringsEntries || this.context.space !== "exhausted";
+  #hasSpaceFor({ msgType, entries, index, commit }: Message): boolean {
+    if (msgType !== MessageType.MsgAppend) return true;
+    if (this.context.space !== "exhausted" && !this.context.isLogBlocked) return true;
+    // A higher commit index lets this node compact its log. Any other empty append would only end the leader's probing, and the
+    // leader would then send a whole window of entries again.
+    return entries.length === 0 && minOf(index, commit) > this.options.committedIndex();
   }
 }

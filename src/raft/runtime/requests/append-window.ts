@@ -1,6 +1,6 @@
 // The window is the number of entries that a leader may have appended but not yet applied. It is unlimited until the state machine
 // falls behind. Further proposals then stay queued, where they can still be refused. Once appended, an entry must be applied even
-// if its caller has given up, and queries wait for it.
+// if its caller has given up, and queries wait for it. The window is closed while the log must not grow.
 
 import { Latency } from "../../../util/latency.js";
 import type { LogIndex } from "../../core/types.js";
@@ -30,6 +30,7 @@ export class AppendWindow {
   readonly #recent = { entries: 0, ms: 0 };
   #isInForce = false;
   #isOverloaded = false;
+  #isClosed = false;
 
   constructor(
     private readonly clock: Pick<Clock, "nowMs">,
@@ -45,6 +46,7 @@ export class AppendWindow {
 
   /** The number of entries that may be unapplied. */
   get size(): number {
+    if (this.#isClosed) return 0;
     if (!this.#isInForce) return Number.POSITIVE_INFINITY;
     return 1 + Math.ceil((this.#spanMs * this.#recent.entries) / this.#recent.ms);
   }
@@ -57,7 +59,11 @@ export class AppendWindow {
   }
 
   /** The limit begins when the state machine falls behind, and ends when it has caught up and the queue is empty. */
-  update({ hasBacklog, isOverloaded }: Pick<DeadlineMargin, "hasBacklog" | "isOverloaded">): void {
+  update(
+    { hasBacklog, isOverloaded }: Pick<DeadlineMargin, "hasBacklog" | "isOverloaded">,
+    isClosed: boolean,
+  ): void {
+    this.#isClosed = isClosed;
     this.#isOverloaded = isOverloaded;
     this.#isInForce = this.isBehind || (this.#isInForce && hasBacklog);
   }

@@ -14,7 +14,7 @@ const MIN_LEADERSHIP_MS = 60_000;
 /** The shortest time between two attempts, whether or not the first succeeds. */
 const RETRY_MS = 10_000;
 
-export type TransferReason = ImpairmentKind | "outOfSpace" | "diskLags";
+export type TransferReason = ImpairmentKind | "outOfSpace" | "diskLags" | "logBlocked";
 
 export interface AutomaticTransferContext extends Pick<NodeContext, "clock" | "isLeader" | "logger"> {
   readonly isAsleep: boolean;
@@ -60,5 +60,6 @@ export class AutomaticTransfer {
 function describe(reason: TransferReason): string {
   if (reason === "outOfSpace") return "this node has no disk space for writes";
   if (reason === "diskLags") return "this node writes its log much more slowly than a majority";
+  if (reason === "logBlocked") return "a write to this node's state file hangs, and its log is large";
   return impairmentOf(reason).message;
 }

@@ -171,7 +171,7 @@ export class Proposals {
    */
   flush(node: RawNode, isWindowed: boolean): void {
     this.#queuedWeight = 0;
-    this.#window.update(this.#margin);
+    this.#window.update(this.#margin, this.context.isLogBlocked);
     if (this.#entries.queued > 0) {
       const { log } = node.raft;
       const lastIndex = log.lastIndex();

@@ -6,31 +6,55 @@ import { resolve, sep } from "node:path";
 import { EndListeners } from "../../../util/end-listeners.js";
 import type { Cancel, Logger } from "../../runtime/ports.js";
 
-interface Waiting {
-  readonly folder: string;
-  readonly logger: Logger;
-  readonly ending: EndListeners;
-}
+const waiting = new Set<AwaitedWrites>();
 
-const waiting = new Set<Waiting>();
+/** Keeps stalled writes below a folder from failing, until `end` is called. */
+export class AwaitedWrites {
+  readonly #folder: string;
+  readonly #ending = new EndListeners();
+  #stalledCount = 0;
 
-/** Keeps stalled writes below a folder from failing. The returned function ends that, also for those in flight. */
-export function awaitStalledWrites(folder: string, logger: Logger): Cancel {
-  const entry: Waiting = { folder: resolve(folder) + sep, logger, ending: new EndListeners() };
-  waiting.add(entry);
-  return () => {
-    waiting.delete(entry);
-    entry.ending.end();
-  };
+  constructor(
+    folder: string,
+    private readonly logger: Logger,
+  ) {
+    this.#folder = resolve(folder) + sep;
+    waiting.add(this);
+  }
+
+  /** Whether a write has stalled, and has not returned yet. */
+  get hasStalled(): boolean {
+    return this.#stalledCount > 0;
+  }
+
+  covers(file: string): boolean {
+    return file.startsWith(this.#folder);
+  }
+
+  /** Notes a stalled write. The returned function must be called once, when that write has returned or failed. */
+  add(file: string, fail: () => void): Cancel {
+    this.logger.warn(
+      { file, needsAction: true },
+      "a write to a state file hangs, and its group waits: check the disk",
+    );
+    this.#stalledCount += 1;
+    const unlink = this.#ending.onEnd(fail);
+    return () => {
+      this.#stalledCount -= 1;
+      unlink();
+    };
+  }
+
+  /** Fails the writes that have stalled, and those that stall later. */
+  end(): void {
+    waiting.delete(this);
+    this.#ending.end();
+  }
 }
 
 /** Calls `fail` as soon as a stalled write is no longer awaited, unless the returned function is called before. */
 export function failUnlessAwaited(file: string, fail: () => void): Cancel | undefined {
-  const entry = [...waiting].find(({ folder }) => file.startsWith(folder));
-  if (entry === undefined) fail();
-  entry?.logger.warn(
-    { file, needsAction: true },
-    "a write to a state file hangs, and its group waits: check the disk",
-  );
-  return entry?.ending.onEnd(fail);
+  const awaited = [...waiting].find((writes) => writes.covers(file));
+  if (awaited === undefined) fail();
+  return awaited?.add(file, fail);
 }

@@ -55,7 +55,9 @@ export class GroupsCatchUp<M extends StateMachine> {
   #unconfirmed(): readonly RaftNode[] {
     return this.groups.list().flatMap(({ state, open }) => {
       const node = open?.started.node;
-      return state === "running" && node?.isMember === true && !this.#caughtUp.has(node) ? node : [];
+      // A replica that takes no entries cannot catch up, and must not keep clients from the other groups.
+      const canCatchUp = state === "running" && node?.isMember === true && !node.isLogBlocked;
+      return canCatchUp && !this.#caughtUp.has(node) ? node : [];
     });
   }
 

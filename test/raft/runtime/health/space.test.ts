@@ -13,7 +13,7 @@ import {
   type Station,
 } from "../../../support/node-harness.js";
 import { bytesOf, textOf } from "../../../support/node-machine.js";
-import { resultOf, settledGroup } from "../support.js";
+import { holdMachine, refusalOf, resultOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -268,5 +268,73 @@ test("a full follower accepts entries, and an exhausted one waits for space", as
   follower.log.space.found("ok");
   await group.clock.advance(3_000);
   expect(follower.machine.commands).toEqual(["a", "b"]);
+  await group.stop();
+});
+
+/** Restarts a node so that the test decides whether a write of its state has stalled. */
+async function stallable(group: Group, id: bigint) {
+  const write = { hasStalled: false };
+  const station = await group.restart(group.crash(id), { isStateStalled: () => write.hasStalled });
+  await group.elect();
+  await group.clock.advance(ELECTION_MS);
+  return { ...station, write };
+}
+
+test("a follower drops appends only while its state's write has stalled and its log is large", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const { log, machine, node, write } = await stallable(group, follower.id);
+  const receives = async (command: string, hasStalled: boolean, isLogLarge: boolean): Promise<boolean> => {
+    write.hasStalled = hasStalled;
+    log.space.found("ok", isLogLarge);
+    await group.propose(leader.id, command);
+    await group.clock.advance(3 * ELECTION_MS);
+    return node.status().lastIndex === leader.node.status().lastIndex;
+  };
+  expect(await receives("a", false, true)).toBe(true);
+  expect(await receives("b", true, false)).toBe(true);
+  expect(await receives("c", true, true)).toBe(false);
+  expect(node.status()).toMatchObject({ leaderId: leader.id, space: "ok" });
+  expect(await receives("d", false, true)).toBe(true);
+  expect(machine.commands).toEqual(["a", "b", "c", "d"]);
+  await group.stop();
+});
+
+test.for(["applies", "hangs"])(
+  "a sole voter that %s appends nothing to a large log until its stalled write returns",
+  async (apply) => {
+    const group = await Group.led([1n]);
+    const station = await stallable(group, 1n);
+    const { log, machine, node, write } = station;
+    const release = apply === "hangs" ? holdMachine(station) : () => {};
+    write.hasStalled = true;
+    log.space.found("ok", true);
+    const { lastIndex } = node.status();
+    for (const command of ["a", "b", "c"]) {
+      const error = await refusalOf(group, node.propose(bytesOf(command), { deadlineMs: ELECTION_MS }));
+      expect(error.outcome).toBe("notApplied");
+    }
+    const waiting = node.propose(bytesOf("d"));
+    await group.clock.advance(ELECTION_MS);
+    expect(node.status().lastIndex).toBe(lastIndex);
+    write.hasStalled = false;
+    release();
+    await resultOf(group, waiting);
+    expect(machine.commands).toEqual(["d"]);
+    await group.stop();
+  },
+);
+
+test("a leader with a stalled write and a large log transfers its leadership", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const { id, log, node, write } = await stallable(group, follower.id);
+  await resultOf(group, leader.node.transferLeadership(id));
+  await group.propose(id, "a");
+  write.hasStalled = true;
+  log.space.found("ok", true);
+  await group.clock.advance(ELECTION_MS);
+  expect(node.isLeader).toBe(false);
+  const { lastIndex } = node.status();
+  expect(await group.propose((await group.elect()).id, "b")).toMatch(/^b@/);
+  expect(node.status().lastIndex).toBe(lastIndex);
   await group.stop();
 });

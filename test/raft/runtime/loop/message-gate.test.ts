@@ -20,12 +20,13 @@ const TYPES = Object.values(MessageType).filter((type) => typeof type === "numbe
 
 interface Given {
   readonly space?: SpaceState;
+  readonly isLogBlocked?: boolean;
   readonly votesFromMs?: number;
   readonly logger?: Logger;
 }
 
-function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}) {
-  const context = { clock, logger, metrics: new NodeMetrics(), space };
+function gateWith({ space = "ok", isLogBlocked = false, votesFromMs = 0, logger = SILENT }: Given = {}) {
+  const context = { clock, logger, metrics: new NodeMetrics(), space, isLogBlocked };
   const membership = membershipOf(newConfState({ voters: [1n, 2n], learners: [3n] }), 1n, new Map());
   return new MessageGate(context, {
     id: 1n,
@@ -40,6 +41,7 @@ function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}
     guards: [],
     reads: { forfeitLease: () => {} },
     lastIndex: () => 10n,
+    committedIndex: () => 9n,
     appliedIndex: () => 8n,
     votesFromMs,
   });
@@ -152,18 +154,26 @@ function refused(by: MessageGate): readonly string[] {
   );
 }
 
-test("refuses only early vote requests, and appends when space is exhausted", () => {
+test("refuses only early vote requests, and appends when the log must not grow", () => {
   expect(refused(gate)).toEqual([]);
   const later = clock.nowMs() + 1;
   expect(refused(gateWith({ votesFromMs: later }))).toEqual(["MsgRequestVote", "MsgRequestPreVote"]);
   expect(refused(gateWith({ votesFromMs: clock.nowMs() }))).toEqual([]);
   expect(refused(gateWith({ space: "full" }))).toEqual([]);
   expect(refused(gateWith({ space: "exhausted" }))).toEqual(["MsgAppend"]);
+  expect(refused(gateWith({ isLogBlocked: true }))).toEqual(["MsgAppend"]);
 });
 
-test("a node that is out of space still accepts commit notices", () => {
-  const notice = newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 5n, commit: 10n });
-  expect(gateWith({ space: "exhausted" }).accepts(notice)).toBe(true);
+test.for([
+  { index: 10n, commit: 10n, raises: true },
+  { index: 10n, commit: 9n, raises: false },
+  { index: 9n, commit: 20n, raises: false },
+])("a node that is out of space accepts an empty append only if it raises the commit index: %o", (given) => {
+  const { index, commit, raises } = given;
+  const empty = newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 5n, index, commit });
+  expect(gateWith({ space: "exhausted" }).accepts(empty)).toBe(raises);
+  expect(gateWith({ isLogBlocked: true }).accepts(empty)).toBe(raises);
+  expect(gate.accepts(empty)).toBe(true);
 });
 
 test("a snapshot without a descriptor is ignored, with its own warning", () => {

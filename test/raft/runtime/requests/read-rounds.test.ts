@@ -23,6 +23,7 @@ function readsOf(id = 1n, maxPending = 2) {
     isLeader: true,
     leaderId: id,
     space: "ok" as const,
+    isLogBlocked: false,
     wake: vi.fn(),
     runCycle: () => {},
     fail: () => {},
