@@ -2,8 +2,8 @@
 
 import type { GroupId, NodeId } from "../core/types.js";
 
-/** Names the group of a call, in decimal. Without it, the call is for group 0. */
-export const GROUP_HEADER = "raft-group";
+export { GROUP_HEADER } from "../../rpc/wire/headers.js";
+
 export const CLUSTER_HEADER = "raft-cluster-id";
 export const FROM_HEADER = "raft-from";
 /** The node that the sender expects at this address. Optional. */

@@ -11,7 +11,7 @@ import { onAbortOf } from "../../util/shared-signal.js";
 import { type Connection, valuesOf } from "../connection.js";
 import { MAX_31_BITS } from "../limits.js";
 import type { Reservation } from "../memory/reservation.js";
-import { EXPECTED_CLUSTER_HEADER } from "../wire/headers.js";
+import { EXPECTED_CLUSTER_HEADER, GROUP_HEADER } from "../wire/headers.js";
 import { isBuiltIn } from "./built-in.js";
 import { credentialsOf, GATEWAY_HEADER, type GuardInput } from "./call-guard.js";
 
@@ -145,6 +145,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
       forwardedUser: forwardedUserHeader && headers[forwardedUserHeader]?.toString(),
       expectedCluster: headers[EXPECTED_CLUSTER_HEADER]?.toString(),
       isFromGateway: headers[GATEWAY_HEADER] !== undefined,
+      namesGroup: headers[GROUP_HEADER] !== undefined,
     };
   }
 

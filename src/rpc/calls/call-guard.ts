@@ -17,6 +17,8 @@ export interface GuardInput {
   readonly expectedCluster?: string | undefined;
   /** The call says that a grpc-gateway relays it. The certificate is then the gateway's, not the caller's. */
   readonly isFromGateway?: boolean | undefined;
+  /** @internal The call has the header that names a group. */
+  readonly namesGroup?: boolean | undefined;
 }
 
 /** A header that grpc-gateway adds to the calls that it relays. */

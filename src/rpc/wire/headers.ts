@@ -18,5 +18,8 @@ export const PINNED = "pinned";
 /** Is followed by the time of the last recovery that the caller knows of, or 0. A node that knows of a later one rejects the call. */
 export const RECOVERED_AT = "recovered-at=";
 
+/** Names the group of a call, in decimal. Without it, the call is for group 0. */
+export const GROUP_HEADER = "raft-group";
+
 /** With the value `no`, nginx passes a response on as it arrives. By default, it holds the messages of a stream until it has 4 KiB. */
 export const PROXY_BUFFERING_HEADER = "x-accel-buffering";

@@ -41,7 +41,7 @@ import { ReplicaRequests } from "./groups/replica-requests.js";
 import { ReplicaRestores } from "./groups/restore-replica.js";
 import { splitGroup } from "./groups/split.js";
 import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "./host-services.js";
-import { hostHealthRoutes } from "./monitoring/host-health.js";
+import { HEALTH_WATCH_PATH, hostHealthRoutes } from "./monitoring/host-health.js";
 import { hostMetrics, hostMetricsPage } from "./monitoring/host-metrics.js";
 import { HostReadiness, hostStatus } from "./monitoring/host-pages.js";
 import { placeGroup } from "./place-group.js";
@@ -227,24 +227,30 @@ function serveGroups<M extends StateMachine>(
   const views = managed.groups;
   const readiness = new HostReadiness(host, groups, managed.directory);
   const services = hostServiceRoutes(host, managed, groups);
-  const health = hostHealthRoutes(host, readiness, () => groups.find(0n)?.open?.health(), closing);
+  const health = hostHealthRoutes(host, readiness, groups, closing);
   const hostRoutes: Routes = (router) => {
     services(router);
     health(router);
   };
   const toPeers = peerRoutes(host, (id, _, message) => groups.join(id, readInvitation(message)));
   const withoutGroup = routesWithoutGroup(host, groups);
-  const routesOf = (id: GroupId, from: "memberRoutes" | "clientRoutes"): Routes | undefined =>
-    groups.findForCall(id)?.[from] ?? (id === 0n ? withoutGroup : undefined);
+  const routesOf = (
+    id: GroupId,
+    path: string | undefined,
+    from: "memberRoutes" | "clientRoutes",
+  ): Routes | undefined => {
+    if (path === HEALTH_WATCH_PATH) return health;
+    return groups.findForCall(id)?.[from] ?? (id === 0n ? withoutGroup : undefined);
+  };
   return openListeners(host, {
     routes: (router) => {
       toPeers(router);
       hostRoutes(router);
     },
     // A forwarded command must not pay for mounting all services of its group.
-    routesOfGroup: (id, path) => routesOf(id, isMemberCall(path) ? "memberRoutes" : "clientRoutes"),
+    routesOfGroup: (id, path) => routesOf(id, path, isMemberCall(path) ? "memberRoutes" : "clientRoutes"),
     clientRoutes: hostRoutes,
-    clientRoutesOfGroup: (id) => routesOf(id, "clientRoutes"),
+    clientRoutesOfGroup: (id, path) => routesOf(id, path, "clientRoutes"),
     pages: operatorHandler({
       readiness,
       version: host.version,

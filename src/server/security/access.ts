@@ -17,13 +17,19 @@ import {
   UNAUTHENTICATED,
 } from "../../rpc/calls/call-guard.js";
 import type { NodeRequest } from "../../rpc/calls/node-handler.js";
+import { unknownMethod } from "../../rpc/calls/routing.js";
 import { type Connection, isLoopback } from "../../rpc/connection.js";
 import { formatAddress, type HostAndPort } from "../../rpc/dialing/address.js";
 import { messageOf } from "../../util/thrown.js";
 import { describeUnknownOption } from "../../util/unknown-option.js";
 import { WatchedFile } from "../files/watched-file.js";
 import { AccessControl, type ErrorTranslator, type RequestFilter } from "../services/access/access.js";
-import { ACCESS_ROLES, needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
+import {
+  ACCESS_ROLES,
+  methodName,
+  needsNoAuthentication,
+  type ServiceRoles,
+} from "../services/access/access-policy.js";
 import {
   AccessConfigInvalid,
   parseTokenFile,
@@ -190,10 +196,15 @@ export class NodeAccess {
   readonly clientGuard: CallGuard = (call, requestBytes) => {
     // This comes first, because a client would give up if another cluster rejected its token.
     if (call.expectedCluster !== undefined) this.requireCluster(call.expectedCluster, call.method);
-    return needsNoAuthentication(call.method)
-      ? UNAUTHENTICATED
-      : this.#control.admitCall(call.method, this.#caller(call.connection, call), requestBytes);
+    if (needsNoAuthentication(call.method)) return UNAUTHENTICATED;
+    const caller = this.#caller(call.connection, call);
+    if (this.isHiddenWithoutToken(call) && this.#control.lacksToken(caller))
+      throw unknownMethod(`/${methodName(call.method)}`);
+    return this.#control.admitCall(call.method, caller, requestBytes);
   };
+
+  /** Whether a caller that lacks a token is told that the method does not exist. A process with many groups sets it. */
+  isHiddenWithoutToken: (call: GuardInput) => boolean = () => false;
 
   /** Rejects a call that is meant for another cluster. It is set once the data folder is open. */
   requireCluster: (expected: string, method: DescMethod) => void = () => {};

@@ -16,7 +16,7 @@ import {
   type GuardInput,
 } from "../../rpc/calls/call-guard.js";
 import { connectionKey } from "../../rpc/connection.js";
-import { EXPECTED_CLUSTER_HEADER } from "../../rpc/wire/headers.js";
+import { EXPECTED_CLUSTER_HEADER, GROUP_HEADER } from "../../rpc/wire/headers.js";
 
 /** Converts a request of connect-es to the form that the guard takes. */
 export function guardedCall({
@@ -36,6 +36,7 @@ export function guardedCall({
     expectedCluster: header.get(EXPECTED_CLUSTER_HEADER) ?? undefined,
     forwardedUser: header.get(FORWARDED_USER_HEADER) ?? undefined,
     isFromGateway: header.has(GATEWAY_HEADER),
+    namesGroup: header.has(GROUP_HEADER),
   };
 }
 

@@ -84,6 +84,7 @@ test.each(PROTOCOLS)(
           authorization,
           host: host.host ?? `127.0.0.1:${port}`,
           isFromGateway: false,
+          namesGroup: false,
         });
       }
     }

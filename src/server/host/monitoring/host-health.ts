@@ -1,32 +1,46 @@
 // grpc.health.v1.Health of a process with many groups. Probes and gRPC's own health checks name no group, and get what /readyz reports.
-// If the process has a group 0, they get its readiness instead, because calls without a group go there.
+// While the process is a member of group 0, they get its readiness instead, because calls without a group go there.
+//
+// All watches are served here, because they outlive their groups. gRPC repeats a failed watch after pauses of up to two minutes.
 
 import type { HandlerContext } from "@connectrpc/connect";
-import { Health } from "../../../gen/grpc/health/v1/health_pb.js";
+import { createMethodUrl } from "@connectrpc/connect/protocol";
+import { Health, HealthCheckResponse_ServingStatus } from "../../../gen/grpc/health/v1/health_pb.js";
 import { RaftHostService } from "../../../gen/service_pb.js";
 import { NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
+import type { GroupId } from "../../../raft/core/types.js";
 import { ShuttingDown } from "../../../raft/routing/errors.js";
+import type { StateMachine } from "../../../raft/runtime/ports.js";
 import { unknownGroup } from "../../../raft/transport/group-routing.js";
-import { GROUP_HEADER } from "../../../raft/transport/headers.js";
+import { parseGroupId } from "../../../raft/transport/headers.js";
 import type { Routes } from "../../../rpc/calls/routing.js";
+import { GROUP_HEADER } from "../../../rpc/wire/headers.js";
 import { onAbortOf } from "../../../util/shared-signal.js";
 import { maxHealthWatches } from "../../group/mount-services.js";
 import { GROUP_SERVICES } from "../../mount/adapter-options.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { StreamEnding } from "../../services/leader/stream-ending.js";
-import { type HealthService, healthService } from "../../services/monitoring/health-service.js";
+import {
+  type HealthReport,
+  type HealthService,
+  healthService,
+} from "../../services/monitoring/health-service.js";
 import type { ReadinessReports } from "../../services/monitoring/readiness.js";
+import type { HostedGroups } from "../groups/hosted-groups.js";
+
+export const HEALTH_WATCH_PATH: string = createMethodUrl("/", Health.method.watch);
 
 const BUILT_IN = [RaftHostService, ...GROUP_SERVICES].map(({ typeName }) => typeName);
+const ABSENT: HealthReport = { status: HealthCheckResponse_ServingStatus.SERVICE_UNKNOWN };
 
 /**
- * @param ofGroupZero returns the service of group 0 if that is open. Calls that name it are routed like those that name no group.
+ * Returns the routes for calls that name no group or group 0, and for the watches of all groups.
  * @param closing ends the watches
  */
 export function hostHealthRoutes(
-  { clock, options }: HostProcess,
+  { access, clock, options }: HostProcess,
   readiness: ReadinessReports,
-  ofGroupZero: () => HealthService | undefined,
+  groups: Pick<HostedGroups<StateMachine>, "find" | "findForCall">,
   closing: AbortSignal,
 ): Routes {
   async function* stream<T>(
@@ -47,15 +61,46 @@ export function hostHealthRoutes(
   }
   const maxWatches = maxHealthWatches(options);
   const own = healthService({ readiness, calls: { stream }, clock, services: () => BUILT_IN, maxWatches });
-  const select = ({ requestHeader }: HandlerContext): HealthService => {
-    const service = ofGroupZero() ?? (requestHeader.has(GROUP_HEADER) ? undefined : own);
+  const isInGroupZero = (): boolean => groups.find(0n)?.open?.started.node.isMember === true;
+  // gRPC avoids a node that refuses its health check, but uses one that has none. That check does not get the tokens of calls.
+  access.isHiddenWithoutToken = ({ method, namesGroup }) =>
+    method === Health.method.watch && namesGroup !== true && !isInGroupZero();
+
+  /** Returns undefined if the named group is not open here. */
+  const find = (id: GroupId | undefined): HealthService | undefined =>
+    id === undefined && !isInGroupZero() ? own : groups.findForCall(id ?? 0n)?.health();
+  const select = (context: HandlerContext): HealthService => {
+    const service = find(groupOf(context));
     if (service === undefined) throw unknownGroup(0n);
     return service;
   };
+
+  async function* watch(
+    id: GroupId | undefined,
+    service: string,
+    signal: AbortSignal,
+  ): AsyncGenerator<HealthReport> {
+    let last: HealthReport | undefined;
+    while (!signal.aborted) {
+      const source = find(id);
+      // The watches of absent groups share the timer and the limit of the process.
+      for await (const report of (source ?? own).follow(service, signal, () => find(id) !== source)) {
+        const next = source === undefined ? ABSENT : report;
+        if (next.status !== last?.status) yield next;
+        last = next;
+      }
+    }
+  }
+
   return (router) =>
     router.service(Health, {
       check: (request, context) => select(context).check(request, context),
       list: (request, context) => select(context).list(request, context),
-      watch: (request, context) => select(context).watch(request, context),
+      watch: ({ service }, context) => stream(context, (signal) => watch(groupOf(context), service, signal)),
     });
+}
+
+/** Returns undefined if the call names no group. Routing has already refused an invalid id. */
+function groupOf({ requestHeader }: HandlerContext): GroupId | undefined {
+  return parseGroupId(requestHeader.get(GROUP_HEADER) ?? "");
 }

@@ -207,6 +207,13 @@ export class AccessControl {
     return this.authorizeCall(method, caller);
   }
 
+  /** @internal Whether the caller has sent no token, and cannot be authenticated without one. */
+  lacksToken(caller: Caller): boolean {
+    return (
+      caller.authorization === undefined && this.#authenticator.authenticate(caller) instanceof ServiceError
+    );
+  }
+
   /** @throws ServiceError `unauthenticated` */
   identify(caller: Caller): Identity {
     const found = this.#authenticator.authenticate(caller);

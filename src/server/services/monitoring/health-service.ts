@@ -1,11 +1,7 @@
 // grpc.health.v1.Health reports this node's readiness, for each of its services and for "", which stands for all of them.
 
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
-import {
-  Health,
-  type HealthCheckResponse,
-  HealthCheckResponse_ServingStatus,
-} from "../../../gen/grpc/health/v1/health_pb.js";
+import { Health, HealthCheckResponse_ServingStatus } from "../../../gen/grpc/health/v1/health_pb.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { StreamLimit } from "../stream-limit.js";
@@ -25,7 +21,14 @@ export interface HealthRoutesOptions {
   readonly maxWatches?: number | undefined;
 }
 
-export type HealthService = ServiceImpl<typeof Health>;
+export interface HealthService extends ServiceImpl<typeof Health> {
+  /** Yields the responses of a watch, and counts it. Ends when `signal` aborts, or at the first check that finds `isOutdated`. */
+  follow(service: string, signal: AbortSignal, isOutdated: () => boolean): AsyncIterable<HealthReport>;
+}
+
+export interface HealthReport {
+  readonly status: HealthCheckResponse_ServingStatus;
+}
 
 interface HealthServiceOptions extends Omit<HealthRoutesOptions, "readiness" | "calls"> {
   readonly readiness: ReadinessReports;
@@ -56,10 +59,18 @@ export function healthService(options: HealthServiceOptions): HealthService {
   async function* watch(
     service: string,
     signal: AbortSignal,
-  ): AsyncGenerator<Pick<HealthCheckResponse, "status">> {
-    const describe = (ready: boolean) => (isKnown(service) ? statusOf(ready) : SERVICE_UNKNOWN);
-    for await (const status of poller.follow(describe, signal)) yield { status };
+    isOutdated: () => boolean,
+  ): AsyncGenerator<HealthReport> {
+    const describe = (ready: boolean): HealthReport["status"] | "outdated" => {
+      if (isOutdated()) return "outdated";
+      return isKnown(service) ? statusOf(ready) : SERVICE_UNKNOWN;
+    };
+    for await (const status of poller.follow(describe, signal)) {
+      if (status === "outdated") return;
+      yield { status };
+    }
   }
+  const follow: HealthService["follow"] = (...args) => limit.run(watch(...args));
 
   return {
     check: async ({ service }) => {
@@ -70,6 +81,7 @@ export function healthService(options: HealthServiceOptions): HealthService {
       const status = statusOf(await isReady());
       return { statuses: Object.fromEntries(["", ...options.services()].map((name) => [name, { status }])) };
     },
-    watch: ({ service }, context) => calls.stream(context, (signal) => limit.run(watch(service, signal))),
+    watch: ({ service }, context) => calls.stream(context, (signal) => follow(service, signal, () => false)),
+    follow,
   };
 }

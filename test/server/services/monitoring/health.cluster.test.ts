@@ -2,7 +2,9 @@
 // HTTP/1.1 listener.
 
 import { once } from "node:events";
+import { writeFile } from "node:fs/promises";
 import { connect } from "node:http2";
+import { join } from "node:path";
 import { Code, ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -16,6 +18,8 @@ import type { NodeStatus } from "../../../../src/raft/runtime/status/status.js";
 import { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
 import { startRaftHost } from "../../../../src/server/host/start-raft-host.js";
+import type { AccessOptions } from "../../../../src/server/security/access.js";
+import { createToken, tokenLines } from "../../../../src/server/services/access/access-tokens.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { healthRoutes } from "../../../../src/server/services/monitoring/health-service.js";
 import { PrometheusText } from "../../../../src/server/services/monitoring/prometheus-text.js";
@@ -27,7 +31,7 @@ import { closeAfterTest } from "../../../support/teardown.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { BlockedTextStateMachine, TextStateMachine } from "../../../support/text-state-machine.js";
 import { FAKE_DIALER, FakeNode } from "../fakes.js";
-import { addressesFor, startWords } from "../nodes.js";
+import { addressesFor, startWords, type TestAddress } from "../nodes.js";
 
 const { SERVING, NOT_SERVING, SERVICE_UNKNOWN } = HealthCheckResponse_ServingStatus;
 
@@ -190,12 +194,16 @@ test("more than a thousand watches share one timer and one check, and each learn
 });
 
 describe("a host", () => {
-  async function startHost() {
+  const naming = (id: number) => ({ headers: { "raft-group": `${id}` } });
+
+  async function startHost({ self, access }: { self?: TestAddress; access?: AccessOptions } = {}) {
+    const { id, address } = self ?? (await addressesFor(1))[0] ?? expect.fail();
     const host = await startRaftHost({
-      id: 1,
+      id,
+      access,
       clusterId: "test",
       dataDir: temporaryFolder(),
-      listen: (await addressesFor(1))[0]?.address ?? expect.fail(),
+      listen: address,
       // A watch that delayed the shutdown would exceed the test's timeout.
       shutdownGraceMs: 600_000,
       group: () => ({ stateMachine: async () => new TextStateMachine() }),
@@ -217,19 +225,73 @@ describe("a host", () => {
     await Promise.all([expect(watch.next()).rejects.toMatchObject({ code: Code.Unavailable }), host.close()]);
   });
 
-  test.for([
-    { id: 0, unnamed: NOT_SERVING },
-    { id: 7, unnamed: SERVING },
-  ])("reports the readiness of group $id to the calls that go to it", async ({ id, unnamed }) => {
+  test.for([0, 7])("reports the readiness of group %i to the calls that name it", async (id) => {
     const { host, client } = await startHost();
-    const named = { headers: { "raft-group": `${id}` } };
-    await expect(client.check({}, named)).rejects.toMatchObject({ code: Code.NotFound });
+    await expect(client.check({}, naming(id))).rejects.toMatchObject({ code: Code.NotFound });
     await expect.poll(() => client.check({})).toMatchObject({ status: SERVING });
-    // This group has no leader, because it waits to be added.
+    // The host is no member of this group, which has no leader.
     await host.createGroup({ id, members: [] });
-    expect(await client.check({}, named)).toMatchObject({ status: NOT_SERVING });
+    expect(await client.check({}, naming(id))).toMatchObject({ status: NOT_SERVING });
     for (const service of ["", "raftnode.v1.RaftAdminService"])
-      expect(await client.check({ service })).toMatchObject({ status: unnamed });
+      expect(await client.check({ service })).toMatchObject({ status: SERVING });
+  });
+
+  test("reports group 0 to the calls without a group only while it is a member", async () => {
+    const members = await addressesFor(2);
+    const [first, second] = await Promise.all(members.map((self) => startHost({ self })));
+    if (first === undefined || second === undefined) throw new Error("a host is missing");
+    const watch = first.client.watch({})[Symbol.asyncIterator]();
+    await expect.poll(() => nextStatus(watch)).toBe(SERVING);
+    // This concerns only groups, so it shows whose readiness is reported.
+    const unready = vi.spyOn(Readiness.prototype, "check").mockResolvedValue({ ready: false, checks: [] });
+    onTestFinished(() => unready.mockRestore());
+    const [leaving, staying] = await Promise.all([
+      first.host.createGroup({ id: 0, members }),
+      second.host.createGroup({ id: 0, members }),
+    ]);
+    expect(await nextStatus(watch)).toBe(NOT_SERVING);
+    expect(await first.client.check({})).toMatchObject({ status: NOT_SERVING });
+    await expect.poll(() => leaving.node.handOver().then(() => staying.node.isLeader)).toBe(true);
+    await expect.poll(() => staying.node.removeNode(first.host.id)).toBeDefined();
+    expect(await nextStatus(watch)).toBe(SERVING);
+    expect(await first.client.check({})).toMatchObject({ status: SERVING });
+  });
+
+  test("keeps the watch of an absent group open, and follows the group while it is here", async () => {
+    const { host, client } = await startHost();
+    const watch = client.watch({}, naming(7))[Symbol.asyncIterator]();
+    expect(await nextStatus(watch)).toBe(SERVICE_UNKNOWN);
+    await host.createGroup({ id: 7, members: [{ id: 1, address: formatAddress(host.address) }] });
+    await expect.poll(() => nextStatus(watch)).toBe(SERVING);
+    await host.removeGroup(7);
+    await expect.poll(() => nextStatus(watch)).toBe(SERVICE_UNKNOWN);
+    await expect(client.check({}, naming(7))).rejects.toMatchObject({ code: Code.NotFound });
+    await Promise.all([expect(watch.next()).rejects.toMatchObject({ code: Code.Unavailable }), host.close()]);
+  });
+
+  test("without group 0, hides only the watch that has no token and names no group", async () => {
+    const entry = createToken("node", ["peer"]);
+    const folder = temporaryFolder();
+    const access = { tokensFile: join(folder, "tokens.toml"), peerTokenFile: join(folder, "peer") };
+    await writeFile(access.tokensFile, tokenLines(entry).join("\n"));
+    await writeFile(access.peerTokenFile, entry.token, { mode: 0o600 });
+    const { host } = await startHost({ access });
+    const address = formatAddress(host.address);
+    const client = createClient(Health, createGrpcTransport({ baseUrl: `http://${address}` }));
+    const watch = (headers: Record<string, string>): Promise<unknown> =>
+      firstOf(client.watch({}, { headers })).then(
+        () => "served",
+        (error: unknown) => ConnectError.from(error).code,
+      );
+    const token = { authorization: `Bearer ${entry.token}` };
+    expect(await watch({})).toBe(Code.Unimplemented);
+    expect(await watch(token)).toBe("served");
+    expect(await watch({ ...token, "raft-group": "7" })).toBe("served");
+    for (const headers of [{ authorization: "Bearer wrong" }, naming(0).headers, naming(7).headers])
+      expect(await watch(headers)).toBe(Code.Unauthenticated);
+    await expect(client.check({})).rejects.toMatchObject({ code: Code.Unauthenticated });
+    await host.createGroup({ id: 0, members: [{ id: 1, address }] });
+    expect(await watch({})).toBe(Code.Unauthenticated);
   });
 });
 
