@@ -75,6 +75,33 @@ test("the program in docs/library/storage.md reads a node's log with plain lmdb-
   ]);
 });
 
+test("the function in docs/library/runtime.md waits for a learner, and is safe to repeat", async () => {
+  const folder = newProject();
+  saveFiles("docs/library/runtime.md", folder);
+  const [startUp = ""] = readFileSync(join(folder, "counter.mjs"), "utf8").split("if (log.isBlank)");
+  const ports = await freePorts(2);
+  for (const [at, port] of ports.entries()) {
+    const code = startUp.replace("[1n,", `[${at + 1}n,`).replace("7101", `${port}`);
+    writeFileSync(join(folder, `node-${at + 1}.mjs`), `${code}export { address, node };`);
+  }
+  const program = `
+    import { addVoter } from "./add-voter.mjs";
+    import { address, node } from "./node-1.mjs";
+
+    await node.initialize([{ id: 1, address }]);
+    await node.leaderKnown();
+    const add = (timeoutMs) => addVoter(node, 2, "127.0.0.1:${ports[1]}", timeoutMs);
+    const whileDown = await add(0).catch((error) => error.code);
+    const [added] = await Promise.all([add(30_000), import("./node-2.mjs")]);
+    const repeated = await add(0);
+    console.log([whileDown, added.voters, repeated.voters].join(" "));
+    process.exit();
+  `;
+  writeFileSync(join(folder, "grow.mjs"), program);
+  const output = execFileSync(process.execPath, ["grow.mjs"], { cwd: folder, encoding: "utf8" });
+  expect(output).toBe("membershipRefused 1,2 1,2\n");
+});
+
 test("the recipe for tenants passes the tests of its hook", () => {
   const project = newProject();
   buildSync({
