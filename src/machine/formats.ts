@@ -1,5 +1,5 @@
 // What each format of typed machines enables. A setup entry enables a format once every member supports it, and the commands before
-// that entry are applied as earlier versions applied them. docs/reference/file-formats.md describes the bytes.
+// that entry are applied as earlier versions applied them. docs/internals/file-formats.md describes the bytes.
 
 import { DATABASE_VERSION } from "../protocol/machine-version.js";
 

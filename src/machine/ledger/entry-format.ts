@@ -1,4 +1,4 @@
-// The log entries of a typed machine, and the outcomes that callers receive. docs/reference/file-formats.md describes the bytes.
+// The log entries of a typed machine, and the outcomes that callers receive. docs/internals/file-formats.md describes the bytes.
 
 import { hasFeature } from "../formats.js";
 import type { Payload } from "../input/input.js";

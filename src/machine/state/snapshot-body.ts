@@ -1,4 +1,4 @@
-// Writes and reads the records of a typed machine as the body of a snapshot. docs/reference/file-formats.md describes the bytes.
+// Writes and reads the records of a typed machine as the body of a snapshot. docs/internals/file-formats.md describes the bytes.
 
 import { constants } from "node:buffer";
 import { StringDecoder } from "node:string_decoder";

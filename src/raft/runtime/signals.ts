@@ -1,5 +1,5 @@
 // The signals that the runtimes of a group exchange in fields that Raft leaves unused. The core knows nothing of them. They are part of
-// the wire format: proto/eraftpb.proto and docs/reference/core.md list them, and older versions must keep understanding them.
+// the wire format: proto/eraftpb.proto and docs/internals/signals.md list them, and older versions must keep understanding them.
 
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";

@@ -1,4 +1,4 @@
-// Checks the files byte by byte against values built from docs/reference/file-formats.md alone. A round-trip test would miss a format
+// Checks the files byte by byte against values built from docs/internals/file-formats.md alone. A round-trip test would miss a format
 // change that breaks existing files.
 
 import { readFileSync } from "node:fs";

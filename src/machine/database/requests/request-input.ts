@@ -1,4 +1,4 @@
-// The input of a command on its way to the leader, which validates it and may run another release. docs/reference/file-formats.md describes
+// The input of a command on its way to the leader, which validates it and may run another release. docs/internals/file-formats.md describes
 // the text.
 
 import { create, type DescField, type DescMessage } from "@bufbuild/protobuf";
