@@ -12,19 +12,18 @@ import type { machine } from "../../examples/database/registry.js";
 import { clusterTransport, connectDatabase } from "../../src/client.js";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { runInProcess } from "../cli/recorded-output.js";
-import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
+import { type Authority, createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { freePorts } from "../support/ports.js";
 import { TestProcess } from "../support/test-process.js";
 import { userProject } from "../support/user-project.js";
 import { saveFiles } from "./script.js";
 
-async function prepareCluster() {
+async function prepareCluster(authority: Authority, size: number) {
   const folder = userProject("zod", "@connectrpc");
   const path = (name: string): string => join(folder, name);
   saveFiles("docs/operate/node-http2.md", folder);
   const files = ["--append-to", path("tokens.toml"), "--out", path("worker.token")];
   await runInProcess("token", "new", "--name", "worker", "--role", "client", ...files);
-  const authority = createAuthority("authority");
   writeFileSync(path("ca.crt"), authority.certificate);
   /** Gives all nodes a new certificate, and returns its fingerprint. */
   const issue = (): string => {
@@ -33,7 +32,7 @@ async function prepareCluster() {
     writeFileSync(path("node-1.key"), key);
     return new X509Certificate(cert).fingerprint256;
   };
-  const endpoints = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
+  const endpoints = (await freePorts(size)).map((port) => `127.0.0.1:${port}`);
   const start = (address: string): TestProcess => {
     const env = {
       ADDRESSES: endpoints.join(),
@@ -77,7 +76,7 @@ function statusOfGarbage(address: string, tls: Partial<Identity>): Promise<numbe
 }
 
 test("nodes on the HTTP/2 server of Node.js keep a view and a lease through a failover and a rolling restart", async () => {
-  const { issue, start, client } = await prepareCluster();
+  const { issue, start, client } = await prepareCluster(createAuthority("authority"), 3);
   const expectServing = (address: string, fingerprint: string): Promise<void> =>
     expect
       .poll(() => fingerprintAt(address, client.tls), { interval: 250, timeout: 120_000 })
@@ -124,4 +123,16 @@ test("nodes on the HTTP/2 server of Node.js keep a view and a lease through a fa
   // A caller needs a certificate to connect, and a token before its request is decoded.
   expect(await statusOfGarbage(leader, { ca: client.tls.ca })).toBeUndefined();
   expect(await statusOfGarbage(leader, client.tls)).toBe(401);
+});
+
+test("a node on the HTTP/2 server of Node.js trusts an intermediate CA without its root", async () => {
+  const { issue, start, client } = await prepareCluster(createAuthority("root").delegate("cluster"), 1);
+  issue();
+  client.endpoints.forEach(start);
+  const db = connectDatabase<typeof machine>(client);
+  onTestFinished(() => db.close());
+
+  const register = (): Promise<number> => db.commands.join({ name: "w1", address: "a" });
+
+  await expect.poll(register, { interval: 250, timeout: 120_000 }).toBeGreaterThan(0);
 });
