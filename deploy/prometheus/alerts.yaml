@@ -164,7 +164,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} runs but cannot serve"
-          description: "Its state machine or disk hangs, or its state is lost. See docs/reference/special-cases.md, A node that cannot serve."
+          description: "Its state machine or disk hangs, or its state is lost. See docs/operate/troubleshooting.md, A node that cannot serve."
 
       - alert: PlacementCenterStuck
         expr: raftnode_server_stuck{job="placement-center",cause!="impaired"} == 1 or raftnode_groups_stuck{job="placement-center",cause!="impaired"} > 0

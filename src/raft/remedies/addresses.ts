@@ -64,7 +64,7 @@ export const ADDRESS_REMEDIES = {
   },
   copiedVoter: {
     when: "a sole voter lists other nodes, and its folder records another address",
-    see: "reference/special-cases.md#a-copied-folder",
+    see: "operate/members.md#a-copied-folder",
     options: (id: Id = "ID", address = "HOST:PORT") => [
       option`if its folder is a copy, as when a developer's folder was deployed with the program, end the rollout, ${stop([id], "stop the node")}, and give it the folder that it had before, or an empty one if it is new. Keep the copy: the cluster will lack the writes that only it has`,
       option`only if this is the cluster's real data, and the node has moved, run ${run("member", "update", id, address, "--endpoints", address)}: the nodes that join then get this data`,
@@ -72,7 +72,7 @@ export const ADDRESS_REMEDIES = {
   },
   sharedAddress: {
     when: "the address of a member with `addresses` leads to another member",
-    see: "reference/special-cases.md#limits-of-addresses",
+    see: "operate/members.md#limits-of-addresses",
     options: (id: Id = "ID") => [
       option`keep the folder of the node that runs there. If it has taken this member's place, run ${run("member", "remove", id)}, and write its address in the same way in every list`,
       option`otherwise make the address lead to this member again, and start it`,

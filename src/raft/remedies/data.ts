@@ -85,7 +85,7 @@ export const DATA_REMEDIES = {
   },
   foreignState: {
     when: "a state file belongs to another cluster or group",
-    see: "reference/data-folder.md#faults",
+    see: "operate/troubleshooting.md#storage-faults",
     options: () => [
       option`move the folder of that state away, and start the node: it rebuilds the state from its log, or fetches it from its leader`,
       option`if it is the only voter and does not start, put its own state back, or restore a backup, which loses the writes made since`,
@@ -118,7 +118,7 @@ export const DATA_REMEDIES = {
   },
   poisonEntry: {
     when: "a node `has died repeatedly` while it applied an entry",
-    see: "reference/special-cases.md#an-entry-that-kills-nodes",
+    see: "operate/troubleshooting.md#an-entry-that-kills-nodes",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`restart the node to try again, with more memory, a larger stack or a corrected program`,
       option`or stop the client that sent the command, and give up its write with ${run("skip-entry", index, "--group", group)}`,
@@ -143,7 +143,7 @@ export const DATA_REMEDIES = {
   },
   appliedEntry: {
     when: "that node has applied the same entry in an earlier run",
-    see: "reference/special-cases.md#an-entry-that-kills-nodes",
+    see: "operate/troubleshooting.md#an-entry-that-kills-nodes",
     options: () => [
       option`the node has applied it before, so its write may have been acknowledged: restart it with the release that it had then, or with more memory or a larger stack`,
     ],
@@ -157,7 +157,7 @@ export const DATA_REMEDIES = {
   },
   finishSkip: {
     when: "`skip-entry` did not reach every node",
-    see: "reference/special-cases.md#an-entry-that-kills-nodes",
+    see: "operate/troubleshooting.md#an-entry-that-kills-nodes",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`restart every node until it responds and is not applying the entry, then run ${run("skip-entry", index, "--group", group)}`,
       option`if a node is permanently lost, first recover the group without it (docs/operate/recovery.md)`,
@@ -173,7 +173,7 @@ export const DATA_REMEDIES = {
   },
   fetchState: {
     when: "a node's state is missing, and its log is intact",
-    see: "reference/special-cases.md#a-node-that-cannot-serve",
+    see: "operate/troubleshooting.md#a-node-that-cannot-serve",
     options: () => [
       option`start the node: it fetches the state from its leader`,
       option`if it is the only voter, restore a backup, which loses the writes made since`,
@@ -198,7 +198,7 @@ export const DATA_REMEDIES = {
   },
   recoverFromReports: {
     when: "`recover --members` cannot keep several survivors safely",
-    see: "reference/backups-and-recovery.md#several-survivors",
+    see: "operate/recovery.md#several-survivors",
     options: (lost: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"]) => [
       option`collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each survivor, and add ${lost.length === 0 ? "" : `--lost ${lost.join()} and `}--survivors with these reports to this command, without --group`,
       option`or recover one node alone, the one with the newest log, and let the others rejoin under new ids, which gives up the writes that only they have`,
@@ -245,7 +245,7 @@ export const DATA_REMEDIES = {
   },
   groupExists: {
     when: "a group that is to be restored still exists",
-    see: "reference/backups-and-recovery.md#restore-one-group-into-a-running-cluster",
+    see: "operate/backups.md#restore-one-group-into-a-running-cluster",
     options: (group: Id = "GROUP", clusterId = "CLUSTER-ID") => [
       option`to keep it, restore the backup under an unused id`,
       option`to lose all its writes since the backup, run ${run("group", "delete", group, "--confirm", clusterId)} and ${RETRY}`,
@@ -262,7 +262,7 @@ export const DATA_REMEDIES = {
   },
   backupLacksGroups: {
     when: "a new backup would lack groups of the one that it replaces",
-    see: "reference/backups-and-recovery.md#many-groups",
+    see: "operate/backups.md#many-groups",
     options: (silent: readonly Id[] = ["ID"]) =>
       [
         silent.length === 0 ? [] : option`${start(silent)}, and ${RETRY}`,
@@ -272,7 +272,7 @@ export const DATA_REMEDIES = {
   },
   groupsNotSaved: {
     when: "some groups cannot be saved",
-    see: "reference/backups-and-recovery.md#many-groups",
+    see: "operate/backups.md#many-groups",
     options: () => [
       option`follow the advice of ${run("doctor")}, then ${RETRY} to resume`,
       option`or leave them out (except; --except)`,
@@ -333,7 +333,7 @@ export const DATA_REMEDIES = {
   },
   storageFault: {
     when: "another storage fault occurs",
-    see: "reference/data-folder.md#faults",
+    see: "operate/troubleshooting.md#storage-faults",
     options: (advice = "do what the message says") => [option`${advice}`],
   },
 } satisfies Record<string, RemedyEntry>;

@@ -36,7 +36,7 @@ export const OPERATION_REMEDIES = {
   },
   tooFewNodes: {
     when: "a group that is to be restored needs more nodes than can take replicas",
-    see: "reference/backups-and-recovery.md#restore-one-group-into-a-running-cluster",
+    see: "operate/backups.md#restore-one-group-into-a-running-cluster",
     options: () => [
       option`lower --replicas, or end the drain of a node, or free space on a full one`,
       option`or ${NEW_NODE}, run ${run("member", "add", "NEW-ID", "HOST:PORT", "--all-groups")}, and ${RETRY}`,

@@ -17,7 +17,7 @@ export const RUNNING_REMEDIES = {
   },
   matchTls: {
     when: "an endpoint responds, but the TLS handshake fails",
-    see: "reference/access.md#when-tls-does-not-work",
+    see: "operate/troubleshooting.md#when-tls-does-not-work",
     options: () => [
       option`a server runs there, but TLS fails: correct --tls-ca, --tls-cert and --tls-key, use a host name that the node's certificate covers, or replace that certificate`,
     ],
@@ -73,7 +73,7 @@ export const RUNNING_REMEDIES = {
   },
   impaired: {
     when: "a node cannot serve",
-    see: "reference/special-cases.md#a-node-that-cannot-serve",
+    see: "operate/troubleshooting.md#a-node-that-cannot-serve",
     options: () => [
       option`${CHECK_AGAIN}: a hang may end, and a lost state is fetched from the leader`,
       option`if it has failed, or something still hangs, check the node's log and disk, then restart it`,
@@ -81,7 +81,7 @@ export const RUNNING_REMEDIES = {
   },
   stuck: {
     when: "a node knows a leader, but makes no progress",
-    see: "reference/special-cases.md#a-node-that-is-stuck",
+    see: "operate/troubleshooting.md#a-node-is-stuck",
     options: () => [
       option`${CHECK_AGAIN} in a moment`,
       option`if this persists, check the node's disk, and that it can connect to the other nodes`,
@@ -89,7 +89,7 @@ export const RUNNING_REMEDIES = {
   },
   oneWayLink: {
     when: "a node hears from a peer, but cannot reach it",
-    see: "reference/special-cases.md#a-node-that-is-stuck",
+    see: "operate/troubleshooting.md#a-node-is-stuck",
     options: () => [option`check the peer's address, and the firewalls and routes from this node to it`],
   },
   freeSpace: {

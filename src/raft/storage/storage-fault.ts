@@ -3,7 +3,7 @@
 import { adviceOf, remedy, withRemedy } from "../remedies/remedy.js";
 
 /**
- * All storage fault codes. docs/reference/data-folder.md gives the remedy for each.
+ * All storage fault codes. docs/operate/troubleshooting.md gives the remedy for each.
  *
  * | code | meaning |
  * | --- | --- |
@@ -51,7 +51,7 @@ export const STORAGE_FAULT_CODES = [
   "removed",
 ] as const;
 
-/** Identifies the kind of a `StorageFault`. docs/reference/data-folder.md gives the remedy for each code. */
+/** Identifies the kind of a `StorageFault`. docs/operate/troubleshooting.md gives the remedy for each code. */
 export type StorageFaultCode = (typeof STORAGE_FAULT_CODES)[number];
 
 export interface StorageFaultDetail {

@@ -58,7 +58,7 @@ function burstMsOf(
 
 /**
  * Lets each caller spare at least a commit and the largest burst that can follow cheaper commands, as the manual advises in
- * docs/reference/special-cases.md#commands-of-very-different-costs.
+ * docs/operate/overload.md#commands-of-very-different-costs.
  */
 function withTimeForOneBurst(seed: number, workload: Workload): Workload {
   const { roundTripMs = 0, flushMs = 0 } = workload;
