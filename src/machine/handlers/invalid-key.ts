@@ -9,13 +9,18 @@ const RULE =
 let isReplicated = false;
 
 export class InvalidKey extends TypeError {
-  /** The message for callers and logs. */
-  readonly explanation: string;
+  /** A handler could store an own property. */
+  readonly #explanation: string;
 
   constructor(part: unknown) {
     const explanation = `${RULE}, but contains ${shown(part)}`;
     super(isReplicated ? `${RULE}, but contains ${String(part)}` : explanation);
-    this.explanation = explanation;
+    this.#explanation = explanation;
+  }
+
+  /** The message for callers and logs. */
+  get explanation(): string {
+    return this.#explanation;
   }
 }
 
