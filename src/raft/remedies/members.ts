@@ -124,7 +124,7 @@ export const MEMBER_REMEDIES = {
   },
   wildcardAddress: {
     when: "a member's address is a wildcard, such as 0.0.0.0",
-    see: "operate/members.md#move-a-node",
+    see: "operate/members.md#wildcard-addresses",
     // Only a person can choose the address, so the command is no step.
     options: (id: Id = "ID", isSoleVoter = false) => [
       option`keep the wildcard only in listen. Set advertise, and the node's entry in addresses or members, to a HOST:PORT at which the others reach it, restart it, and run ${run("member", "update", id, "HOST:PORT", ...(isSoleVoter ? ["--endpoints", "HOST:PORT"] : [])).text}`,
