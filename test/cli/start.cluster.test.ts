@@ -196,7 +196,7 @@ test("a failing node sets the exit status, after the client certificate warning"
 
 const INVALID_BOOLEAN = ["yes", "1", "TRUE"];
 const INVALID_ADDRESS = ["h", "7001"];
-/** Invalid values other than the empty string. Numeric limits are tested in arguments.cluster.test.ts. */
+/** Invalid values other than the empty string. Numeric limits are tested in arguments.test.ts. */
 const WRONG_TEXTS: Readonly<Partial<Record<SettingName, readonly string[]>>> = {
   listen: INVALID_ADDRESS,
   http: INVALID_ADDRESS,
