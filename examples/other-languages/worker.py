@@ -16,6 +16,8 @@ NAME = os.environ["WORKER"]
 KEY = json.dumps(NAME)
 FINAL = {grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED}
 SERVICE_CONFIG = {"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}
+ATTEMPT_SECONDS = 1.5
+REOPEN_SECONDS = 5
 
 
 def connect():
@@ -31,15 +33,33 @@ def connect():
         "grpc.keepalive_timeout_ms": 2000,
         "grpc.http2.ping_timeout_ms": 2000,
         "grpc.http2.max_pings_without_data": 0,
+        "grpc.use_local_subchannel_pool": 1,  # a new channel must not inherit the old one's backoff
         "grpc.enable_http_proxy": 0,
     }
     return grpc.secure_channel("ipv4:" + os.environ["ENDPOINTS"], credentials, list(options.items()))
 
 
+class Connection:
+    def __init__(self):
+        self._lock = threading.Lock()
+        self._channel, self._opened = connect(), time.monotonic()
+
+    def stub(self, call_started):
+        with self._lock:
+            # gRPC waits up to two minutes to repeat a failed DNS lookup or health check, but a new channel tries at once.
+            if time.monotonic() - max(call_started, self._opened) > REOPEN_SECONDS:
+                # Another thread may still have an attempt on the old channel.
+                threading.Timer(ATTEMPT_SECONDS, self._channel.close).start()
+                self._channel, self._opened = connect(), time.monotonic()
+            return DatabaseServiceStub(self._channel)
+
+
 def call(method, request, deadline=math.inf):
+    started = time.monotonic()
     while True:
         try:
-            return method(request, timeout=1.5, wait_for_ready=True)
+            send = getattr(connection.stub(started), method)
+            return send(request, timeout=ATTEMPT_SECONDS, wait_for_ready=True)
         except grpc.RpcError as error:
             if error.code() in FINAL or time.monotonic() > deadline:
                 raise
@@ -68,15 +88,15 @@ def keep_renewing():
     query = pb.DatabaseQueryRequest(name="shardsOf", input_text=KEY, as_text=True, rejection_as_text=True)
     while True:
         sent = now()
-        ttl = accepted(call(db.RenewLease, renewal)).ttl_ms / 1000
-        shards = json.loads(accepted(call(db.Query, query)).result_text)
+        ttl = accepted(call("RenewLease", renewal)).ttl_ms / 1000
+        shards = json.loads(accepted(call("Query", query)).result_text)
         assignment = (shards, sent, ttl)
         time.sleep(max(0, ttl / 3 - seconds_since(sent)))
 
 
-db = DatabaseServiceStub(connect())
+connection = Connection()
 join = pb.DatabaseCommandRequest(name="join", input_text=KEY, as_text=True, idempotency_key=str(uuid.uuid4()))
-epoch = int(json.loads(accepted(call(db.Command, join)).result_text)["v"])
+epoch = int(json.loads(accepted(call("Command", join)).result_text)["v"])
 lease = pb.DatabaseLease(key_text=KEY, epoch=epoch)
 stop = threading.Event()
 signal.signal(signal.SIGTERM, lambda *_: stop.set())
@@ -94,5 +114,5 @@ while renewals.is_alive() and not stop.is_set():
             print(f"{NAME} pauses shard {shard}", flush=True)
     time.sleep(0.5)
 
-call(db.ReleaseLease, pb.ReleaseDatabaseLeaseRequest(name="workers", lease=lease), time.monotonic() + 10)
+call("ReleaseLease", pb.ReleaseDatabaseLeaseRequest(name="workers", lease=lease), time.monotonic() + 10)
 sys.exit(0 if stop.is_set() else 1)

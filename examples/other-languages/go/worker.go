@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -27,6 +28,7 @@ import (
 )
 
 const serviceConfig = `{"loadBalancingConfig": [{"round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}`
+const reopenAfter = 5 * time.Second
 
 type token string
 
@@ -54,10 +56,32 @@ func connect() *grpc.ClientConn {
 		grpc.WithNoProxy()))
 }
 
-func call[In, Out any](ctx context.Context, method func(context.Context, In, ...grpc.CallOption) (Out, error), request In) (Out, error) {
+type client = pb.DatabaseServiceClient
+
+type connection struct {
+	mutex   sync.Mutex
+	channel *grpc.ClientConn
+	opened  time.Time
+}
+
+func (c *connection) client(callStarted time.Time) client {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	// gRPC waits up to two minutes to repeat a failed DNS lookup or health check, but a new channel tries at once.
+	if min(time.Since(callStarted), time.Since(c.opened)) > reopenAfter {
+		c.channel.Close() // the attempts of other goroutines fail, and are repeated
+		c.channel, c.opened = connect(), time.Now()
+	}
+	return pb.NewDatabaseServiceClient(c.channel)
+}
+
+type method[In, Out any] = func(client, context.Context, In, ...grpc.CallOption) (Out, error)
+
+func call[In, Out any](ctx context.Context, db *connection, send method[In, Out], request In) (Out, error) {
+	started := time.Now()
 	for {
 		attempt, cancel := context.WithTimeout(ctx, 1500*time.Millisecond)
-		response, err := method(attempt, request, grpc.WaitForReady(true))
+		response, err := send(db.client(started), attempt, request, grpc.WaitForReady(true))
 		cancel()
 		code := status.Code(err)
 		isFinal := code == codes.InvalidArgument || code == codes.Unauthenticated || code == codes.PermissionDenied
@@ -100,17 +124,17 @@ type assignment struct {
 	ttl    time.Duration
 }
 
-func keepRenewing(db pb.DatabaseServiceClient, lease *pb.DatabaseLease, latest *atomic.Pointer[assignment]) error {
+func keepRenewing(db *connection, lease *pb.DatabaseLease, latest *atomic.Pointer[assignment]) error {
 	renewal := &pb.RenewDatabaseLeaseRequest{Name: "workers", Lease: lease, RejectionAsText: true}
 	input := &pb.DatabaseQueryRequest_InputText{InputText: lease.GetKeyText()}
 	query := &pb.DatabaseQueryRequest{Name: "shardsOf", Argument: input, AsText: true, RejectionAsText: true}
 	for {
 		sent := time.Now()
-		renewed, err := accepted(call(context.Background(), db.RenewLease, renewal))
+		renewed, err := accepted(call(context.Background(), db, client.RenewLease, renewal))
 		if err != nil {
 			return err
 		}
-		rows, err := accepted(call(context.Background(), db.Query, query))
+		rows, err := accepted(call(context.Background(), db, client.Query, query))
 		if err != nil {
 			return err
 		}
@@ -128,11 +152,11 @@ type bigint struct {
 func main() {
 	name := os.Getenv("WORKER")
 	key := string(must(json.Marshal(name)))
-	db := pb.NewDatabaseServiceClient(connect())
+	db := &connection{channel: connect(), opened: time.Now()}
 	input := &pb.DatabaseCommandRequest_InputText{InputText: key}
 	join := &pb.DatabaseCommandRequest{Name: "join", Argument: input, AsText: true, IdempotencyKey: new(rand.Text())}
 	var epoch bigint
-	decode(must(accepted(call(context.Background(), db.Command, join))).ResultText, &epoch)
+	decode(must(accepted(call(context.Background(), db, client.Command, join))).ResultText, &epoch)
 	lease := &pb.DatabaseLease{Row: &pb.DatabaseLease_KeyText{KeyText: key}, Epoch: &epoch.Value}
 	stop, _ := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	fmt.Println(name, "has joined with epoch", epoch.Value)
@@ -159,5 +183,5 @@ func main() {
 
 	deadline, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	must(call(deadline, db.ReleaseLease, &pb.ReleaseDatabaseLeaseRequest{Name: "workers", Lease: lease}))
+	must(call(deadline, db, client.ReleaseLease, &pb.ReleaseDatabaseLeaseRequest{Name: "workers", Lease: lease}))
 }
