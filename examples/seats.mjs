@@ -21,7 +21,7 @@ export const machine = defineDatabase({
   tables: { holders: table() },
   commands: {
     book: {
-      input: z.object({ seat: Seat, name: z.string().min(1).max(100) }),
+      input: z.strictObject({ seat: Seat, name: z.string().min(1).max(100) }),
       apply({ holders }, { seat, name }, { reject }) {
         const holder = holders.get(seat) ?? name;
         if (holder !== name) return reject("taken", `seat ${seat} is taken by ${holder}`);

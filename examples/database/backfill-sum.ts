@@ -24,7 +24,7 @@ export const machine = defineDatabase({
   tables,
   commands: {
     save: {
-      input: z.object({ id: z.int(), customer: z.string(), cents: z.int() }),
+      input: z.strictObject({ id: z.int(), customer: z.string(), cents: z.int() }),
       apply(state, { id, ...order }) {
         state.orders.put(id, order);
         updateTotal(state, id);

@@ -9,7 +9,7 @@ export const machine = defineDatabase({
   },
   commands: {
     save: {
-      input: z.object({ tenant: z.string(), name: z.string(), text: z.string() }),
+      input: z.strictObject({ tenant: z.string(), name: z.string(), text: z.string() }),
       apply({ tenants, files }, { tenant, name, text }, { reject }) {
         if (tenants.get(tenant)?.isClosed) return reject("failedPrecondition", "the tenant is being deleted");
         if (!tenants.has(tenant)) tenants.put(tenant, { isClosed: false });

@@ -10,7 +10,7 @@ export const machine = defineDatabase({
   },
   commands: {
     setName: {
-      input: z.object({ id: z.number(), name: z.string() }),
+      input: z.strictObject({ id: z.number(), name: z.string() }),
       apply: ({ teams }, { id, name }) => teams.put(id, { name, folded: fold(name) }),
     },
   },

@@ -4,7 +4,7 @@ import { z } from "zod";
 type Old = { euros: number };
 type New = { cents: number };
 
-const input = z.object({ name: z.string(), cents: z.number().int() });
+const input = z.strictObject({ name: z.string(), cents: z.number().int() });
 const centsOf = (row: Old | New = { cents: 0 }): number =>
   "cents" in row ? row.cents : Math.round(row.euros * 100);
 const inBothShapes = (cents: number): Old & New => ({ euros: cents / 100, cents });

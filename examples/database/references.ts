@@ -10,7 +10,7 @@ export const machine = defineDatabase({
   commands: {
     saveTeam: { input: z.string(), apply: ({ teams }, team, { now }) => teams.put(team, { savedAt: now }) },
     join: {
-      input: z.object({ player: z.string(), team: z.string() }),
+      input: z.strictObject({ player: z.string(), team: z.string() }),
       apply: ({ teams, players }, { player, team }, { reject }) =>
         teams.has(team) ? players.put(player, { team }) : reject("notFound", `there is no team ${team}`),
     },

@@ -13,7 +13,7 @@ function using(source: Name, targets: readonly Name[]) {
   return {
     commands: {
       save: {
-        input: z.object({ name: z.string(), email: z.string() }),
+        input: z.strictObject({ name: z.string(), email: z.string() }),
         apply(state: Tables, { name, email }: { name: string; email: string }) {
           for (const target of targets) state[target].put(name, { email });
         },

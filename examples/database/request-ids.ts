@@ -10,7 +10,11 @@ export const machine = defineDatabase({
   tables: { balances: table<string, number>(), deposits: table<string, Deposit>().index("byTime", ["at"]) },
   commands: {
     deposit: {
-      input: z.object({ id: z.string().max(100), account: z.string().max(100), cents: z.number().int() }),
+      input: z.strictObject({
+        id: z.string().max(100),
+        account: z.string().max(100),
+        cents: z.number().int(),
+      }),
       apply({ balances, deposits }, { id, account, cents }, { now, reject }) {
         const first = deposits.get(id);
         if (first?.account === account && first.cents === cents) return first.balance;

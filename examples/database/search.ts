@@ -6,7 +6,7 @@ export const machine = defineDatabase({
   tables: { cities: table<number, { name: string }>().index("byName", ["name"]) },
   commands: {
     add: {
-      input: z.object({ id: z.number(), name: z.string() }),
+      input: z.strictObject({ id: z.number(), name: z.string() }),
       apply: ({ cities }, { id, name }) => cities.put(id, { name }),
     },
   },

@@ -21,7 +21,7 @@ export const machine = defineDatabase({
     },
     /** Assigns a free shard, or asks its owner to hand it over. */
     move: {
-      input: z.object({ shard, to: name }),
+      input: z.strictObject({ shard, to: name }),
       apply({ workers, shards }, { shard, to }, { index, reject }) {
         if (!workers.has(to)) return reject("notFound", "the worker has no lease");
         const row = shards.get(shard);
@@ -30,7 +30,7 @@ export const machine = defineDatabase({
     },
     /** The owner sends it once it has stopped serving the shard. */
     handOver: {
-      input: z.object({ shard, epoch: z.bigint() }),
+      input: z.strictObject({ shard, epoch: z.bigint() }),
       apply({ workers, shards }, { shard, epoch }, { index }) {
         const row = shards.get(shard);
         if (row?.epoch !== epoch || row.next === undefined) return;

@@ -8,12 +8,12 @@ export const machine = defineDatabase({
   tables: { users: table<number, User>().index("byEmail", ["activeEmail"], { unique: true, nulls: "omit" }) },
   commands: {
     register: {
-      input: z.object({ id: z.number(), email: z.string() }),
+      input: z.strictObject({ id: z.number(), email: z.string() }),
       apply: ({ users }, { id, email }, { reject }) =>
         users.has(id) ? reject("alreadyExists") : users.put(id, { email, activeEmail: email }),
     },
     setDeleted: {
-      input: z.object({ id: z.number(), isDeleted: z.boolean() }),
+      input: z.strictObject({ id: z.number(), isDeleted: z.boolean() }),
       apply({ users }, { id, isDeleted }, { reject }) {
         const user = users.get(id);
         if (user === undefined) return reject("notFound");

@@ -5,7 +5,7 @@ import { z } from "zod";
 
 // A client's types let it omit the tenant, but the schema refuses the call if nobody has filled it in.
 const tenant = z.string().min(1).prefault("");
-const NoteId = z.object({ tenant, title: z.string().max(100) });
+const NoteId = z.strictObject({ tenant, title: z.string().max(100) });
 
 export const machine = defineDatabase({
   strict: true,

@@ -19,7 +19,7 @@ const machine = defineDatabase({
       },
     },
     assign: {
-      input: z.object({ shard: z.int().min(0).max(999), owner: name }),
+      input: z.strictObject({ shard: z.int().min(0).max(999), owner: name }),
       apply({ workers, shards }, { shard, owner }, { reject }) {
         if (!workers.has(owner)) return reject("notFound", "the worker has no lease");
         if (shards.has(shard)) return reject("alreadyExists", "the shard has an owner");

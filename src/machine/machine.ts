@@ -256,7 +256,7 @@ function compile(
   requireSynchronous(apply, `${path}.apply`);
   if (input !== undefined && !isInputSchema(input)) {
     throw new TypeError(
-      `${path}.input must be a protobuf message schema or a Standard Schema, such as z.object({ … })`,
+      `${path}.input must be a protobuf message schema or a Standard Schema, such as z.strictObject({ … })`,
     );
   }
   const schema = inputCodec(name, input);

@@ -2,7 +2,7 @@ import type { CommandContext } from "raft-node";
 import { z } from "zod";
 import type { Tables } from "./tables.js";
 
-const Change = z.object({ product: z.string(), by: z.number().int() });
+const Change = z.strictObject({ product: z.string(), by: z.number().int() });
 
 export const changeStock = {
   input: Change,

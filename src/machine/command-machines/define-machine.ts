@@ -60,7 +60,7 @@ export function defineMachine<
  *   tables: { balances: table<string, number>() },
  *   commands: {
  *     deposit: {
- *       input: z.object({ account: z.string(), amount: z.number() }),
+ *       input: z.strictObject({ account: z.string(), amount: z.number() }),
  *       apply: ({ balances }, { account, amount }) => balances.put(account, (balances.get(account) ?? 0) + amount),
  *     },
  *   },
