@@ -84,6 +84,7 @@ export class UnaryAttempts<T> {
         (error: unknown) => {
           if (this.#close(attempt)) reject(error);
           else if (this.isFinal(error, endpoint)) this.#respondLate(sent);
+          // The call may be waiting only because two attempts were silent. This one has ended, so it may try another node.
           else if (this.#current?.isSilent === true) this.#noteTrouble(this.#current, "silent");
         },
       );

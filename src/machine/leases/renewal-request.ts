@@ -18,7 +18,11 @@ export type RenewalRequest =
   | { readonly table: string; readonly lease: LeaseId }
   | { readonly table: string; readonly batch: readonly LeaseId[] };
 
-/** With this revision, no ledger takes the request for the repetition of a forgotten command, which a leader would append. */
+/**
+ * A command needs an id, but a renewal belongs to no session, so all renewals have this placeholder. `knownRevision` is the largest
+ * possible. With a lower one, a leader that has forgotten old sessions could take the renewal for a late retry from one of them, and
+ * would append it to the log.
+ */
 const ID: CommandId = {
   session: "r".repeat(SESSION_ID_BYTES),
   sequence: 1n,

@@ -15,7 +15,10 @@ export interface Listing {
 const NO_KEYS: readonly unknown[] = [];
 /** A larger listing is kept, because readers ask for it more than once. */
 const MAX_UNKEPT_VALUES = 32;
-/** Below this depth, a walk remembers every object. It then ends even if a reader has created a cycle, which no journal has seen. */
+/**
+ * Deeper than this, a walk remembers every object, and not only those in `shared`. That set knows only the references that commands
+ * have made, so the walk would otherwise never leave a cycle that a reader has created by changing the state.
+ */
 const MAX_TRUSTED_DEPTH = 64;
 
 export class PinnedValues {

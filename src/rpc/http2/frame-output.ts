@@ -10,7 +10,7 @@ const MAX_CHUNK_BYTES = 64 * 1_024;
 const MAX_COPIED_BYTES = 2_048;
 /** The output is flushed at this size, so that backpressure is noticed in time. */
 const FLUSH_BYTES = 64 * 1_024;
-/** The entry of a piece in the write queue of the socket. */
+/** The estimated memory that the socket's write queue needs for each buffer, in addition to the buffer's contents. */
 const PIECE_BYTES = 256;
 const NO_BYTES = Buffer.alloc(0);
 

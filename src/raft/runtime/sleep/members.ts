@@ -1,4 +1,5 @@
-// The other members of a group that can sleep: which of them are there, and how to wake them.
+// A sleeping group sends no heartbeats, so a replica learns from its host which of the other members' processes are alive. This file
+// derives from that whether a quorum is reachable and whether a former leader has returned, and sends the message that wakes members.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { newMessage } from "../../core/messages.js";

@@ -35,7 +35,7 @@ export interface LogRecords {
 }
 
 /**
- * The status of an entry in the file.
+ * Whether an entry in the file is committed. This has nothing to do with a replica's standing, which results from comparing states.
  * - `committed`: at or before the commit index on disk.
  * - `uncommitted`: after it. The entry may still be committed, because the commit index is only written along with other changes.
  * - `leftover`: outside the log and waiting to be deleted; it has no meaning.
