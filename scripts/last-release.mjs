@@ -21,7 +21,7 @@ import { ensureBuilt } from "./ensure-built.mjs";
 import { REPORT_FLAGS } from "./test-report.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "b94b51340cac475a29f9224157181f0c1bc39551";
+const LAST_RELEASE = "fee7572e2d7997a77745a6d89d04c2fc1d2bc88b";
 
 /** The tests of that commit that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
@@ -33,9 +33,12 @@ const EXAMPLE_TESTS = [
   "test/e2e/placement-example/service.e2e",
   "test/e2e/testing-as-a-user.search",
   "test/machine/database-recipes",
+  "test/machine/while-held.costly",
 ];
 /** Maps further tests to their examples. While those are unchanged, this checkout's own tests run the same code. */
 const TESTS_IF_CHANGED = {
+  "test/e2e/node-http2.e2e": ["docs/operate/node-http2.md"],
+  "test/e2e/other-languages.e2e": ["examples/other-languages"],
   "test/e2e/ready-loop.e2e": ["examples/ready-loop.ts"],
   "test/server/running/counter.cluster": ["examples/counter.ts"],
   "test/server/running/log-service.cluster": ["examples/log-service.ts"],
@@ -50,6 +53,8 @@ const OTHER_TITLES = [
   "simulation finds",
   "when installed by",
   "10,000 remote commands",
+  // These suites of while-held run no example, and use internal classes of the release.
+  "^(a run that has not been aborted|after a lapse|a stop|the call) ",
 ];
 /** Like `TESTS_IF_CHANGED`, for parts of titles. */
 const TITLES_IF_CHANGED = {
