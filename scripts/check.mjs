@@ -1,6 +1,7 @@
 // `npm run check` runs all checks, or the named steps, without changing any source. CI runs it too. The steps also run after a failure,
 // so that one run shows everything that needs fixing. The last line gives the totals.
 
+import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readFileSync, realpathSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -12,7 +13,13 @@ import { STATIC_CHECKS } from "./static-checks.mjs";
 import { REPORT_FLAGS, readTestReport } from "./test-report.mjs";
 
 const MAX_FAILURES_SHOWN = 10;
+/** .ci/run names itself, because only it installs the same tools again. It also lists the tests for which this machine lacks something. */
+const { CHECK_COMMAND = "npm run check --", CHECK_SKIPPED = "" } = process.env;
+/** The file with which the description of a test's failure begins. */
+const FAILED_FILE = /^test\/\S+\.test\.ts/;
 const ARCHIVE_TESTS = "test/e2e/package.e2e.test.ts";
+/** These steps run the manual's commands as printed, and some of those call curl. */
+const STEPS_WITH_CURL = ["archive", "e2e", "release"];
 
 const newestNode = lazily(() => withNewestNode(CHECKOUT, scratch));
 const newestConnect = lazily(async () => withNewestConnect(await newestNode(), scratch, flags));
@@ -87,18 +94,41 @@ async function runAll() {
     return 1;
   }
   const results = await runSteps(STEPS.filter(({ name }) => names.includes(name)));
-  console.log("\n=== summary");
+  printSummary(results);
+  return results.some(hasFailed) ? 1 : 0;
+}
+
+function printSummary(results) {
+  console.log(`\n=== summary (${process.uptime().toFixed(1)} s)`);
   for (const { title, verdict, details } of results)
     console.log(`${verdict.padEnd(7)} ${title} (${details})`);
+  printList("This machine skips:", CHECK_SKIPPED.split("\n").filter(Boolean));
   const failures = results.flatMap(({ title, failures }) =>
     failures.map((failure) => `${title}: ${failure}`),
   );
   // Repeats the failures at the end, because that is what people read, and all that some CI systems keep.
   for (const failure of failures.slice(0, MAX_FAILURES_SHOWN)) console.log(`\nFAILED ${failure}`);
+  printList("To repeat the failures:", [...new Set(results.filter(hasFailed).map(commandToRepeat))]);
   const sum = (count) => results.reduce((total, result) => total + result[count], 0);
   const skipped = sum("skipped") > 0 ? `, ${sum("skipped")} skipped` : "";
   console.log(`\n${sum("passed")} passed, ${failures.length} failed${skipped}`);
-  return failures.length === 0 ? 0 : 1;
+}
+
+function printList(heading, lines) {
+  if (lines.length > 0) console.log(`\n${heading}\n  ${lines.join("\n  ")}`);
+}
+
+function hasFailed({ failures }) {
+  return failures.length > 0;
+}
+
+/** Selects only the failed files, unless there are many, or a failure belongs to no file. */
+function commandToRepeat({ name, failures }) {
+  const files = new Set(failures.map((failure) => FAILED_FILE.exec(failure)?.[0]));
+  const paths = files.has(undefined) || files.size > MAX_FAILURES_SHOWN ? (flags.only ?? []) : [...files];
+  const words = [CHECK_COMMAND, name, ...paths.map((path) => `--only ${path}`)];
+  if (flags.unpinned) words.push("--unpinned");
+  return words.join(" ");
 }
 
 async function runSteps(steps) {
@@ -134,7 +164,9 @@ async function printStep(title, run) {
   return result;
 }
 
-async function runStep({ title, run }, backgroundLog) {
+async function runStep({ name, title, run }, backgroundLog) {
+  if (STEPS_WITH_CURL.includes(name) && spawnSync("curl", ["--version"]).status !== 0)
+    return { passed: 0, skipped: 1, failures: [], name, title, verdict: "skipped", details: "it needs curl" };
   const startedAt = performance.now();
   const outcome = await run(backgroundLog).catch((error) => {
     console.error(error);
@@ -142,7 +174,7 @@ async function runStep({ title, run }, backgroundLog) {
   });
   const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
   const details = [`${seconds} s`, outcome.versions].filter(Boolean).join(", ");
-  return { ...outcome, title, verdict: verdictOf(outcome), details };
+  return { ...outcome, name, title, verdict: verdictOf(outcome), details };
 }
 
 function verdictOf({ passed, skipped, failures }) {

@@ -1,4 +1,4 @@
-// Runs Vitest with the reporter of `npm run check`, on files that lose or retry a test.
+// Runs Vitest with the reporter of `npm run check`, on files that lose or retry a test, and reads the summary of a failed check.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -40,5 +40,19 @@ test("a test that passes only in a retry is printed with its error", async () =>
   expect(status).toBe(0);
   expect(stdout.match(/^needed a retry.*\n.*/gm)).toEqual([
     "needed a retry: some.test.js: shaky\n  too early",
+  ]);
+});
+
+test("a failed check ends with what was skipped, the command that repeats it, and the totals", async () => {
+  const args = [join(PROJECT_ROOT, "scripts/check.mjs"), "test", "--only", "test/missing"];
+  const env = { CHECK_COMMAND: ".ci/run", CHECK_SKIPPED: "the browser tests\n" };
+  const { status, stdout } = await new TestProcess(process.execPath, args, { env }).finished;
+  expect(status).toBe(1);
+  expect(stdout).toMatch(/^FAILED +test \([\d.]+ s\)$/m);
+  expect(stdout.trimEnd().split("\n\n").slice(-4)).toEqual([
+    "This machine skips:\n  the browser tests",
+    "FAILED test: test/missing does not exist",
+    "To repeat the failures:\n  .ci/run test --only test/missing",
+    "0 passed, 1 failed",
   ]);
 });
