@@ -132,7 +132,7 @@ test("a node on the HTTP/2 server of Node.js trusts an intermediate CA without i
   const db = connectDatabase<typeof machine>(client);
   onTestFinished(() => db.close());
 
-  const register = (): Promise<number> => db.commands.join({ name: "w1", address: "a" });
+  const register = (): Promise<bigint> => db.commands.join({ name: "w1", address: "a" });
 
   await expect.poll(register, { interval: 250, timeout: 120_000 }).toBeGreaterThan(0);
 });
