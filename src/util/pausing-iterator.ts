@@ -13,8 +13,8 @@ export class PausingIterator<Item> implements AsyncIterator<Item, void> {
     for (;;) {
       while (this.#pause !== undefined) await this.#pause;
       const { done, value } = this.generator.next();
-      if (done === true) return { done, value: undefined };
-      if (!(value instanceof Promise)) return { done: false, value };
+      if (done === true) return { value: undefined, done };
+      if (!(value instanceof Promise)) return { value, done: false };
       this.#pause = value;
       void value.then(() => {
         this.#pause = undefined;
@@ -25,6 +25,6 @@ export class PausingIterator<Item> implements AsyncIterator<Item, void> {
   async return(): Promise<IteratorResult<Item, void>> {
     while (this.#pause !== undefined) await this.#pause;
     this.generator.return();
-    return { done: true, value: undefined };
+    return { value: undefined, done: true };
   }
 }

@@ -5,7 +5,7 @@
 
 import type { Bounds } from "../../util/rows.js";
 import { RecordKind, type StateRecord } from "../records.js";
-import { bytesToDecode } from "../tables/row-cost.js";
+import { stepsToEncode } from "../tables/row-cost.js";
 import { type RowRecord, RowTemplate } from "../tables/row-template.js";
 import type { RecordSource } from "./buffered-records.js";
 
@@ -15,6 +15,8 @@ const MAX_PAGE_SHARE = 1 / 4;
 /** Estimates of the memory of a page and of a row, without their contents. */
 const PAGE_BYTES = 256;
 const ROW_BYTES = 256;
+/** The steps of a row count its members and objects, so they also estimate the memory of those. */
+const BYTES_PER_STEP = 16;
 /**
  * A page is kept if it is missed again before the other missed pages would fill this share of the cache. A repeated scan that does
  * not fit therefore displaces nothing.
@@ -55,14 +57,17 @@ export class PageCache {
 
   #noteMiss(name: string, records: readonly StateRecord[]): void {
     this.#recentMisses.add(name);
-    this.#missedBytes += bytesOfPage(name, records, roughBytesToDecode);
+    // Most pages are never kept, so the first row stands for the others.
+    const [first] = records;
+    this.#missedBytes +=
+      PAGE_BYTES + name.length + (first === undefined ? 0 : records.length * bytesOfRow(first));
     if (this.#missedBytes <= this.maxBytes * RECENT_SHARE) return;
     this.#recentMisses.clear();
     this.#missedBytes = 0;
   }
 
   #keep(name: string, stored: readonly StateRecord[]): readonly RowRecord[] {
-    const bytes = bytesOfPage(name, stored, bytesToDecode);
+    const bytes = stored.reduce((sum, record) => sum + bytesOfRow(record), PAGE_BYTES + name.length);
     if (bytes > this.maxBytes * MAX_PAGE_SHARE) return stored;
     const records = stored.map((record) => Object.assign(record, { template: new RowTemplate(record) }));
     this.#pages.set(name, { records, bytes });
@@ -110,19 +115,7 @@ function tableOf(key: string): string {
   return key[0] === RecordKind.table ? key.slice(0, key.indexOf("\0") + 1) : "";
 }
 
-/** Keys and values are kept twice, as text and parsed. */
-function bytesOfPage(
-  name: string,
-  records: readonly StateRecord[],
-  bytesOfValue: (text: string) => number,
-): number {
-  let bytes = PAGE_BYTES + name.length;
-  for (const { 0: key, 1: text } of records)
-    bytes += ROW_BYTES + 2 * key.length + text.length + bytesOfValue(text);
-  return bytes;
-}
-
-/** Most pages are never kept, so their objects are not counted. */
-function roughBytesToDecode(text: string): number {
-  return 4 * text.length;
+/** Keys and values are kept twice, as text and parsed. A character can take two bytes. */
+function bytesOfRow([key, text]: StateRecord): number {
+  return ROW_BYTES + 4 * (key.length + text.length) + BYTES_PER_STEP * stepsToEncode(text);
 }
