@@ -1628,7 +1628,7 @@ export type WatchRequest = Message<"raftnode.v1.WatchRequest"> & {
   previousValues: boolean;
 
   /**
-   * A progress notification is sent after this long without an event. From 100 to 600,000. 0 means 10,000.
+   * A progress notification is sent after at most this long without an event. From 100 to 600,000. 0 means 10,000.
    *
    * @generated from field: uint32 progress_interval_ms = 4;
    */

@@ -29,7 +29,7 @@ export interface WatchClientOptions {
   readonly fromRevision?: bigint | undefined;
   /** Whether each event includes the key's previous entry. */
   readonly previousValues?: boolean | undefined;
-  /** The time without events after which a progress notification is sent. In [100, 600,000]; default 10,000. */
+  /** The longest time without events before a progress notification is sent. In [100, 600,000]; default 10,000. */
   readonly progressIntervalMs?: number | undefined;
   /** Ends the watch. */
   readonly signal?: AbortSignal | undefined;
