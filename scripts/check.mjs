@@ -122,10 +122,12 @@ function hasFailed({ failures }) {
   return failures.length > 0;
 }
 
-/** Selects only the failed files, unless there are many, or a failure belongs to no file. */
+/** Selects only the failed files, unless there are many, a failure belongs to no file, or the step runs only some of their tests. */
 function commandToRepeat({ name, failures }) {
   const files = new Set(failures.map((failure) => FAILED_FILE.exec(failure)?.[0]));
-  const paths = files.has(undefined) || files.size > MAX_FAILURES_SHOWN ? (flags.only ?? []) : [...files];
+  const selectsFiles =
+    !files.has(undefined) && files.size <= MAX_FAILURES_SHOWN && TEST_STEPS[name]?.titles === undefined;
+  const paths = selectsFiles ? [...files] : (flags.only ?? []);
   const words = [CHECK_COMMAND, name, ...paths.map((path) => `--only ${path}`)];
   if (flags.unpinned) words.push("--unpinned");
   return words.join(" ");
@@ -165,7 +167,7 @@ async function printStep(title, run) {
 }
 
 async function runStep({ name, title, run }, backgroundLog) {
-  if (STEPS_WITH_CURL.includes(name) && spawnSync("curl", ["--version"]).status !== 0)
+  if (STEPS_WITH_CURL.includes(name) && !flags.only && spawnSync("curl", ["--version"]).status !== 0)
     return { passed: 0, skipped: 1, failures: [], name, title, verdict: "skipped", details: "it needs curl" };
   const startedAt = performance.now();
   const outcome = await run(backgroundLog).catch((error) => {
