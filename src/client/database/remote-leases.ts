@@ -26,12 +26,9 @@ export function remoteLeases(calls: DatabaseCalls, name: string): LeaseSource {
     stopped: calls.closed,
     random: () => Math.random(),
     warn: (message, lease, error) => emitWarning(`${message} (${lease}): ${messageOf(error)}`),
-    isOutage(error) {
-      if (!(error instanceof ConnectError) || endsFeed(error)) return false;
-      // A proxy without a node responds with 404, and a host that restarts does not have the group yet.
-      const isAbsent = error.code === Code.Unimplemented || error.code === Code.NotFound;
-      return error.code === Code.Unavailable || (isAbsent && wasServed);
-    },
+    isOutage: (error) => hasCode(error, [Code.Unavailable]),
+    // A proxy without a node responds with 404, and a host that restarts does not have the group yet.
+    isAbsence: (error) => wasServed && hasCode(error, [Code.Unimplemented, Code.NotFound]),
     async renew(lease, options) {
       const request = { name, lease: toMessage(lease), rejectionAsText: true };
       const { ttlMs, rejectionText } = await calls.repeatable(renewLease, request, options);
@@ -47,6 +44,11 @@ export function remoteLeases(calls: DatabaseCalls, name: string): LeaseSource {
       await calls.repeatable(releaseLease, { name, lease: toMessage(lease) }, options, LEASE_COMMAND);
     },
   };
+}
+
+/** An error that would end a feed is permanent, whatever its code. */
+function hasCode(error: unknown, codes: readonly Code[]): boolean {
+  return error instanceof ConnectError && !endsFeed(error) && codes.includes(error.code);
 }
 
 function toMessage({ key, epoch }: LeaseId): MessageInitShape<typeof DatabaseLeaseSchema> {

@@ -17,6 +17,8 @@ export interface LeaseSource {
   warn(message: string, lease: string, error: unknown): void;
   /** Whether an error of `renew`, or of the work of `whileHeld`, is that of an outage, although it is no `RaftNodeError`. Default: none is. */
   isOutage?(error: unknown): boolean;
+  /** Whether an error of `renew` means that the nodes are gone for now. From the work, the same error may be any service's final one. */
+  isAbsence?(error: unknown): boolean;
   /** Returns the TTL. @throws CommandRejected `notFound`, or RaftNodeError */
   renew(lease: LeaseId, options: StateCallOptions): Promise<number>;
   /** Returns the TTL of each lease, or 0 if it needs a call of `renew`, which then has the reason. */

@@ -51,7 +51,7 @@ async function holdThroughOutage(task: HeldTask): Promise<LeaseHolder | undefine
         return await task.hold({ signal, deadlineMs: Math.min(source.deadlineMs, MAX_CALL_MS) });
       } catch (error) {
         if (signal.aborted) break;
-        if (!isOutage(error, source)) throw error;
+        if (!isOutage(error, source) && source.isAbsence?.(error) !== true) throw error;
         if (attempt === 0) warn(task, "whileHeld cannot renew its lease, and keeps trying", error);
       }
       // An attempt that took long needs no pause, which could cost a short lease under a new leader.

@@ -234,6 +234,7 @@ test.each([
 test.each([
   ["runs its work again after an outage", Code.Unavailable, 2, undefined],
   ["rejects with a refusal in its work", Code.PermissionDenied, 1, Code.PermissionDenied],
+  ["rejects with a NotFound in its work", Code.NotFound, 1, Code.NotFound],
 ])("whileHeld of a client %s", async (_, code, runs, result) => {
   const authorize = vi.fn((): boolean => true);
   const { db } = await start({ machine, expose: { ...expose, authorize } });
