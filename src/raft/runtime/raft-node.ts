@@ -6,10 +6,9 @@ import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
 import { withJson } from "../core/json-view.js";
-import { plainOptions } from "../core/plain-options.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import { DEFAULT_LOGGER } from "../shared/default-logger.js";
-import { givenId } from "../shared/given-id.js";
+import { givenId, withGivenId } from "../shared/given-id.js";
 import { type InitialMember, initialize } from "./bootstrap/initialize.js";
 import type { CallOptions } from "./calls/calls.js";
 import type { Comparison } from "./comparison/comparison.js";
@@ -92,7 +91,7 @@ export class RaftNode implements AsyncDisposable {
    * @throws InvariantViolation if the log, the state and the snapshots are inconsistent.
    */
   static async start(options: RaftNodeOptions): Promise<RaftNode> {
-    const { log, snapshots, stateMachine, preferredLeader, clock = systemClock } = options;
+    const { log, snapshots, stateMachine, clock = systemClock } = options;
     const id = givenId(options.id);
     if (typeof id !== "bigint" || id <= 0n || id > MAX_ID) {
       throw invalid(`id must be in [1, ${MAX_ID}], got ${shown(options.id)}`);
@@ -104,8 +103,7 @@ export class RaftNode implements AsyncDisposable {
     const membership = await recover({ id, log, snapshots, stateMachine, logger }).finally(stopWarning);
     const mayHaveRejoined = options.mayRejoin === true && log.storage.lastIndex() > membership.index;
     if (wasRemoved(membership, id) && !mayHaveRejoined) throw new NodeRemoved(id, membership.index);
-    const prefer: typeof preferredLeader = preferredLeader && ((ids) => givenId(preferredLeader(ids)));
-    const runtime = new Runtime({ ...plainOptions(options), id, preferredLeader: prefer }, membership);
+    const runtime = new Runtime(withGivenId(options, "id"), membership);
     runtime.begin();
     return new RaftNode(runtime);
   }

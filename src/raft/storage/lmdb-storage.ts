@@ -5,10 +5,9 @@ import type { ConfState, Snapshot } from "../../gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records/raft_pb.js";
 import { wrongType } from "../core/input/values.js";
 import type { Storage } from "../core/log/storage.js";
-import { plainOptions } from "../core/plain-options.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import type { DurableLog, LogWrite, SpaceWatch } from "../runtime/ports.js";
-import { givenId } from "../shared/given-id.js";
+import { withGivenId } from "../shared/given-id.js";
 import type { GroupLog, GroupLogOptions, GroupLogStats } from "./group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "./group-logs.js";
 import type { LogIdentity } from "./log/records/record-values.js";
@@ -46,7 +45,7 @@ export class LmdbStorage implements DurableLog {
     if (snapshots && snapshots !== "inline" && typeof snapshots.latest !== "function") {
       throw wrongType("snapshots", '"inline" or a SnapshotStore', snapshots);
     }
-    const logs = await GroupLogs.open({ ...plainOptions(options), nodeId: givenId(options.nodeId) });
+    const logs = await GroupLogs.open(withGivenId(options, "nodeId"));
     try {
       return new LmdbStorage(logs, await logs.openGroup(0n, options));
     } catch (error) {

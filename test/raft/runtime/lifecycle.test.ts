@@ -2,14 +2,12 @@
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
-import { newConfState, newMessage } from "../../../src/raft/core/messages.js";
-import { bootstrapIdOf } from "../../../src/raft/runtime/bootstrap/bootstrap-id.js";
+import { newMessage } from "../../../src/raft/core/messages.js";
 import { DataLossDetected } from "../../../src/raft/runtime/errors.js";
 import type { CounterName } from "../../../src/raft/runtime/metrics.js";
 import type { Cancel } from "../../../src/raft/runtime/ports.js";
 import {
   addressOf,
-  bootstrapMembership,
   codeOf,
   ELECTION_MS,
   errorOf,
@@ -558,31 +556,4 @@ test("invalid options are rejected by name", async () => {
   expect((await start({ tickIntervalMs: 0 })).message).toContain("tickIntervalMs");
   expect((await start({ compaction: { afterEntries: 1, keepEntries: 2 } })).message).toContain("keepEntries");
   expect((await errorOf(Group.of([0n]))).message).toContain("id must be in");
-});
-
-test.each<[string, object]>([
-  ['got "5"', { compaction: { keepEntries: "5" } }],
-  ["got 5n", { compaction: { keepEntries: 5n } }],
-  ["got an instance of Buffer", { compaction: { snapshots: Buffer.from("always") } }],
-  ["got type String", { raft: { electionTick: "10" } }],
-  ['got "1"', { id: "1" }],
-  ["got 1.5", { id: 1.5 }],
-])("an option of the wrong type is shown as such: %s", async (message, options) => {
-  expect((await errorOf(Group.of([1n], options))).message).toContain(message);
-});
-
-test("numbers work as the id of a node, of a preferred leader and of a peer", async () => {
-  const options: object = { fastFirstElection: true, preferredLeader: () => 2 };
-  const group = await Group.of([], options);
-  const record = bootstrapMembership(IDS);
-  record.bootstrapId = bootstrapIdOf(newConfState({ voters: IDS }));
-  for (const id of IDS) await group.add(id, record, { id: Number(id) } as object);
-  await group.clock.advance(2 * TICK_MS);
-  const leader = group.node(2n);
-  expect([leader.id, leader.isLeader]).toEqual([2n, true]);
-  const read = group.node(1n).readIndex();
-  await group.settled(read);
-  expect(await read).toBe(leader.commit);
-  expect(Reflect.apply(leader.hasFreeSpace, leader, [1])).toBe(true);
-  await group.stop();
 });

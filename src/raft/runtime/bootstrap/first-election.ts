@@ -3,6 +3,7 @@
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
+import { givenId } from "../../shared/given-id.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM, memberIds } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { RaftNodeOptions } from "../options.js";
@@ -20,7 +21,7 @@ export class FirstElection {
   /** All members choose the same voter, so that the vote does not split. */
   get candidate(): NodeId | undefined {
     const { voters } = this.peers.membership;
-    return this.preferredLeader?.(voters) ?? voters[0];
+    return givenId(this.preferredLeader?.(voters)) ?? voters[0];
   }
 
   /** Records that a peer has this replica's bootstrap id, and that neither has an entry. */

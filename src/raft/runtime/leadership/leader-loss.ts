@@ -12,6 +12,7 @@ import type { Message } from "../../../gen/eraftpb_pb.js";
 import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
+import { givenId } from "../../shared/given-id.js";
 import { isLeaderMessage } from "../message-kinds.js";
 import type { RaftNodeOptions } from "../options.js";
 import type { Clock, PeerLiveness, PeerTransport } from "../ports.js";
@@ -148,7 +149,7 @@ export class LeaderLossDetector {
     const isCandidate = (id: NodeId): boolean =>
       id === self || (id !== leader && !isDown(id) && liveness?.isAlive(id) !== false);
     const voters = node.raft.tracker.conf.voters.ids();
-    const first = this.#namedSuccessor ?? preferredLeader?.(voters.filter((id) => id !== leader));
+    const first = this.#namedSuccessor ?? givenId(preferredLeader?.(voters.filter((id) => id !== leader)));
     const at = Math.max(voters.indexOf(first ?? NO_NODE), 0);
     return [...voters.slice(at), ...voters.slice(0, at)].filter(isCandidate);
   }
