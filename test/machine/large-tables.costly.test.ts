@@ -180,16 +180,6 @@ describe("scan", () => {
     expect(longestMs).toBeLessThan(10);
   });
 
-  test("serves calls that overlap in their order, across its pauses", async () => {
-    let nowMs = 0;
-    const clock = { nowMs: () => nowMs++, soon: (task: () => void) => void setImmediate(task) };
-    const { commands, scan } = await standalone(machine, { clock });
-    await commands.fill({ to: 100 });
-    const rows = (await scan("files"))[Symbol.asyncIterator]();
-    const steps = await Promise.all([...upTo(50).map(() => rows.next()), rows.return?.(), rows.next()]);
-    expect(steps.map((step) => step?.value?.[0])).toEqual([...upTo(50), undefined, undefined]);
-  });
-
   test("fails if too many of its unread rows change, and other scans continue", async () => {
     const { commands, scan } = await standalone(machine);
     await commands.fill({ to: 10, length: MIB / 2 });

@@ -15,7 +15,8 @@ import {
   encodeValue,
 } from "../../src/protocol/values/plain-data.js";
 import { smallValueText } from "../../src/protocol/values/small-value.js";
-import { ValueDecoder } from "../../src/protocol/values/value-decoder.js";
+import { decodeTree } from "../../src/protocol/values/tree-decoder.js";
+import { UNDECODED } from "../../src/protocol/values/value-decoder.js";
 import { messageWithPath } from "../../src/protocol/values/value-path.js";
 import { parseJson } from "../../src/util/json.js";
 import { propertyRuns } from "../support/property.js";
@@ -116,12 +117,14 @@ test("the fast encoder gives the same text or error as the general one, and runs
   );
 });
 
-test("the fast decoder gives the same value as the general one", () => {
+test("parsed JSON gives the value of its text each time that it is decoded as a tree", () => {
   fc.assert(
     fc.property(anyValue, ({ root }) => {
       const { text } = outcomeOf(() => encodeValue(root));
       if (!text) return;
-      expect(encodeValue(decodeValue(text))).toBe(encodeValue(new ValueDecoder().decode(parseJson(text))));
+      const json = parseJson(text);
+      for (const tree of [decodeTree(json), decodeTree(json)])
+        if (tree !== UNDECODED) expect(encodeValue(tree)).toBe(encodeValue(decodeValue(text)));
     }),
     propertyRuns(300),
   );

@@ -10,14 +10,11 @@ import { needsNoTags } from "./ordinary-json.js";
 import { isBuffer, toBase64 } from "./platform.js";
 import { primitiveText, tagged } from "./primitive-text.js";
 import { smallValueText } from "./small-value.js";
-import { decodeTree } from "./tree-decoder.js";
 import { type Unwrap, ValueCopier } from "./value-copier.js";
-import { UNDECODED, ValueDecoder } from "./value-decoder.js";
+import { ValueDecoder } from "./value-decoder.js";
 import { locate } from "./value-path.js";
 
 const DIRECT_LEVELS = 16;
-/** The JSON of a longer text is converted in place, because a copy would double its memory. */
-const MAX_TREE_LENGTH = 16 * 1024;
 
 export interface EncodeOptions {
   readonly maxDepth?: number;
@@ -68,9 +65,7 @@ export function encodeAnyValue(value: unknown, options: EncodeOptions): string {
 export function decodeValue(text: string): unknown {
   if (text === "") return undefined;
   const json = parseJson(text);
-  if (!text.includes('{"$":')) return json;
-  const tree = text.length <= MAX_TREE_LENGTH ? decodeTree(json) : UNDECODED;
-  return tree === UNDECODED ? new ValueDecoder().decode(json) : tree;
+  return text.includes('{"$":') ? new ValueDecoder().decode(json) : json;
 }
 
 /**

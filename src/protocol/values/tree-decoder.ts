@@ -1,5 +1,4 @@
-// The fast path of decoding, for a small tree of objects, arrays and leaves. It copies the parsed JSON, so it can be repeated, and
-// the general decoder can take over if it gives up.
+// Decodes a tree of objects, arrays and leaves without changing its parsed JSON, so that one parse can serve many readers.
 
 import { type Fields, isObject } from "./object-kinds.js";
 import { decodeLeaf, UNDECODED } from "./value-decoder.js";

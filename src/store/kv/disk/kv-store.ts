@@ -15,7 +15,7 @@ import {
 } from "../../../raft/storage/state/state-table.js";
 import { isDamage, REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { requireSpaceFor } from "../../../raft/storage/storage-files.js";
-import { type Bounds, binaryString, type Chunk, type Row, type RowKey } from "../../../util/rows.js";
+import { type Bounds, binaryString, type Chunk, type RowKey } from "../../../util/rows.js";
 import { encodeRecord, RecordArena } from "../tables/kv-record-codec.js";
 import { type StoredRow, TABLE_NAMES, type TableFile, type TableName } from "../tables/rows.js";
 import { fileFormatOf, STATE_KEY, tablesOfFormat } from "./kv-file-format.js";
@@ -110,11 +110,8 @@ export class KvStore implements TableFile {
   }
 
   scan(table: TableName, bounds: Bounds, limit: number): Chunk<Uint8Array> {
-    const toRow = (key: string, stored: Uint8Array): Row<Uint8Array> => ({
-      key,
-      value: verifiedBody(this.path, key, this.#copyOf(stored)),
-    });
-    return this.#read(() => scanRows(this.#tables.get(table), bounds, limit, toRow));
+    const decode = (key: string, stored: Uint8Array) => verifiedBody(this.path, key, this.#copyOf(stored));
+    return this.#read(() => scanRows(this.#tables.get(table), bounds, limit, decode));
   }
 
   scanKeys(table: TableName, bounds: Bounds, limit: number): Chunk<true> {
