@@ -3,10 +3,10 @@
 import { randomBytes } from "node:crypto";
 import { peerAddressProblem } from "../rpc/dialing/address.js";
 import { systemClock } from "../util/system-clock.js";
+import { givenId } from "./core/input/given-id.js";
 import { plainOptions } from "./core/plain-options.js";
 import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "./runtime/ports.js";
 import { DEFAULT_LOGGER } from "./shared/default-logger.js";
-import { givenId } from "./shared/given-id.js";
 import {
   createHostTransport,
   type HostTransport,

@@ -2,11 +2,11 @@
 
 import type { ConnectError, ConnectRouter } from "@connectrpc/connect";
 import { systemClock } from "../util/system-clock.js";
+import { givenId } from "./core/input/given-id.js";
 import { plainOptions } from "./core/plain-options.js";
 import type { NodeId } from "./core/types.js";
 import type { Clock, Logger, SnapshotStore } from "./runtime/ports.js";
 import { DEFAULT_LOGGER } from "./shared/default-logger.js";
-import { givenId } from "./shared/given-id.js";
 import { type GroupRoutesOptions, groupRoutes } from "./transport/group-calls.js";
 import { type HostServiceOptions, hostRoutes } from "./transport/host-service.js";
 import type { OpenGroup } from "./transport/peers/open-groups.js";

@@ -17,7 +17,7 @@ import {
 } from "../database/lease-rows.js";
 import type { CompiledLeases } from "../machine.js";
 import type { RecordChange } from "../records.js";
-import type { RecordSource } from "../state/buffered-records.js";
+import type { RecordSource } from "../state/record-store.js";
 import { tablePrefix } from "../tables/table.js";
 import type { Confirmations } from "./confirmations.js";
 import { GrantedTtls } from "./granted-ttls.js";

@@ -4,7 +4,8 @@
 
 import { type StateRecord, weightOf } from "../records.js";
 import type { PinnedRecords } from "./backend.js";
-import { BufferedRecords, type RecordSource } from "./buffered-records.js";
+import { BufferedRecords } from "./buffered-records.js";
+import type { RecordSource } from "./record-store.js";
 
 /** With this much memory in earlier values, the pin stays where it is, and the file grows instead. */
 const MAX_EARLIER_BYTES = 32 * 1024 * 1024;

@@ -7,7 +7,7 @@ import type { Bounds } from "../../util/rows.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { stepsToEncode } from "../tables/row-cost.js";
 import { type RowRecord, RowTemplate } from "../tables/row-template.js";
-import type { RecordSource } from "./buffered-records.js";
+import type { RecordSource } from "./record-store.js";
 
 const MAX_BYTES = 4 * 1024 * 1024;
 /** One page may fill this share of the cache. */

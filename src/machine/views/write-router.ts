@@ -6,7 +6,7 @@ import type { Cancel } from "../../util/clock.js";
 import { IntervalTree } from "../../util/interval-tree.js";
 import { positionOf } from "../database/indexes/index-records.js";
 import { RecordKind, weightOf } from "../records.js";
-import type { RecordSource } from "../state/buffered-records.js";
+import type { RecordSource } from "../state/record-store.js";
 import { ChangeLog, type RoutedWrite } from "./change-log.js";
 import type { SelectedRange } from "./selection.js";
 import { StoredRow } from "./stored-row.js";

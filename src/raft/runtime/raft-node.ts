@@ -5,10 +5,10 @@ import { type ConfChangeV2, ConfChangeV2Schema, ConfStateSchema } from "../../ge
 import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
+import { givenId, withGivenId } from "../core/input/given-id.js";
 import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import { DEFAULT_LOGGER } from "../shared/default-logger.js";
-import { givenId, withGivenId } from "../shared/given-id.js";
 import { type InitialMember, initialize } from "./bootstrap/initialize.js";
 import type { CallOptions } from "./calls/calls.js";
 import type { Comparison } from "./comparison/comparison.js";

@@ -3,11 +3,11 @@
 import { clone } from "@bufbuild/protobuf";
 import type { ConfState, Snapshot } from "../../gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records/raft_pb.js";
+import { withGivenId } from "../core/input/given-id.js";
 import { wrongType } from "../core/input/values.js";
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import type { DurableLog, LogWrite, SpaceWatch } from "../runtime/ports.js";
-import { withGivenId } from "../shared/given-id.js";
 import type { GroupLog, GroupLogOptions, GroupLogStats } from "./group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "./group-logs.js";
 import type { LogIdentity } from "./log/records/record-values.js";

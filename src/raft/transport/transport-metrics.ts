@@ -4,8 +4,8 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { addOne, type RpcMetricsView } from "../../rpc/dialing/rpc-metrics.js";
 import type { FailureClass } from "../../rpc/transport-errors.js";
+import { givenId } from "../core/input/given-id.js";
 import type { NodeId } from "../core/types.js";
-import { givenId } from "../shared/given-id.js";
 
 /** The metrics of a peer to which this node has sent something at its current address. */
 export interface PeerMetricsView {

@@ -7,7 +7,7 @@ import type { AppendPosition } from "../../../raft/runtime/ports.js";
 import type { CommandContext } from "../../definition.js";
 import { Rejection } from "../../errors.js";
 import { Outcome } from "../../ledger/entry-format.js";
-import type { RecordSource } from "../../state/buffered-records.js";
+import type { RecordSource } from "../../state/record-store.js";
 import type { RecordTable } from "../../tables/table.js";
 import type { TableKey } from "../../tables/table-keys.js";
 import type { Database } from "../database.js";

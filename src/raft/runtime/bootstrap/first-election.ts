@@ -1,9 +1,9 @@
 // Starts a new group's first election as soon as every member has reported that it is new too. The election timeout only serves to
 // discover an existing group, and no member is left that could belong to one. If a member is missing, the timeout applies.
 
+import { givenId } from "../../core/input/given-id.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
-import { givenId } from "../../shared/given-id.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM, memberIds } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { RaftNodeOptions } from "../options.js";

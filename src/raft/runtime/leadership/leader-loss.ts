@@ -9,10 +9,10 @@
 // During an `ElectionGrace`, silence counts only once the grace has passed.
 
 import type { Message } from "../../../gen/eraftpb_pb.js";
+import { givenId } from "../../core/input/given-id.js";
 import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
-import { givenId } from "../../shared/given-id.js";
 import { isLeaderMessage } from "../message-kinds.js";
 import type { RaftNodeOptions } from "../options.js";
 import type { Clock, PeerLiveness, PeerTransport } from "../ports.js";

@@ -1,7 +1,7 @@
 // The interface through which the transport delivers messages to a node. They are queued until the node's next cycle.
 
+import { givenId } from "../../core/input/given-id.js";
 import type { NodeId } from "../../core/types.js";
-import { givenId } from "../../shared/given-id.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { Message, PeerInbox, StateMachine } from "../ports.js";

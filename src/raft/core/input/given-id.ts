@@ -1,6 +1,6 @@
 // A program in JavaScript may pass an id as a number, which would never equal the bigints of messages and memberships.
 
-import { plainOptions } from "../core/plain-options.js";
+import { plainOptions } from "../plain-options.js";
 
 /** Converts a safe integer, and leaves any other value to the caller's checks. */
 export function givenId<T>(id: T): T | bigint {
