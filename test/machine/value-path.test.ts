@@ -108,7 +108,7 @@ test("the type of an invalid key reaches the caller, but not the state of a repl
           try {
             return rows.put(key as string, 1);
           } catch (error) {
-            return messageOf(error);
+            return `${Object(error).constructor.name}: ${messageOf(error)}`;
           }
         },
       },
@@ -118,7 +118,7 @@ test("the type of an invalid key reaches the caller, but not the state of a repl
   const { commands, queries } = await standalone(machine);
   await expect(commands.put()).rejects.toThrow("but contains an instance of Buffer");
   await expect(queries.get()).rejects.toThrow("but contains an instance of Buffer");
-  expect(await commands.catching()).toMatch(/but contains ada$/);
+  expect(await commands.catching()).toMatch(/^TypeError: .* but contains ada$/);
   await expect((await standalone(machine, { format: 1 })).commands.put()).rejects.toThrow("but contains ada");
 });
 

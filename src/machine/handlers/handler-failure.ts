@@ -4,7 +4,7 @@ import { messageWithPath, pathOfCulprit } from "../../protocol/values/value-path
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { MAX_MESSAGE_LENGTH } from "../errors.js";
-import { InvalidKey } from "./invalid-key.js";
+import { explanationOfKey } from "./invalid-key.js";
 
 /** Logs the exception, and returns its message. */
 export function reportFailure(
@@ -34,5 +34,5 @@ export function describeThrown(thrown: unknown, describe = explanationOf): strin
 }
 
 function explanationOf(thrown: unknown): string {
-  return thrown instanceof InvalidKey ? thrown.explanation : messageWithPath(thrown);
+  return explanationOfKey(thrown) ?? messageWithPath(thrown);
 }

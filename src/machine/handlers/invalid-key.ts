@@ -7,21 +7,19 @@ const RULE =
   "a key must be a valid Unicode string, a number, a bigint of up to 64 bits, or an array of those";
 
 let isReplicated = false;
+/** They are kept beside the errors, because a handler could also store an error's class or its properties. */
+const explanations = new WeakMap<object, string>();
 
-export class InvalidKey extends TypeError {
-  /** A handler could store an own property. */
-  readonly #explanation: string;
+export function invalidKey(part: unknown): TypeError {
+  const explanation = `${RULE}, but contains ${shown(part)}`;
+  const error = new TypeError(isReplicated ? `${RULE}, but contains ${String(part)}` : explanation);
+  explanations.set(error, explanation);
+  return error;
+}
 
-  constructor(part: unknown) {
-    const explanation = `${RULE}, but contains ${shown(part)}`;
-    super(isReplicated ? `${RULE}, but contains ${String(part)}` : explanation);
-    this.#explanation = explanation;
-  }
-
-  /** The message for callers and logs. */
-  get explanation(): string {
-    return this.#explanation;
-  }
+/** Returns the message for callers, if the error is about a key. */
+export function explanationOfKey(error: unknown): string | undefined {
+  return explanations.get(Object(error));
 }
 
 /** Calls a handler or a migration that every replica runs. */

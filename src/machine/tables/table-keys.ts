@@ -1,7 +1,7 @@
 // Encodes the keys of tables so that their bytes sort as the keys do. Encoded keys are strings with one character for each byte.
 
 import { LIMIT_MESSAGES } from "../../protocol/values/library-limits.js";
-import { InvalidKey } from "../handlers/invalid-key.js";
+import { invalidKey } from "../handlers/invalid-key.js";
 
 /** Numbers sort before bigints, and bigints before strings. Strings sort by code point. */
 export type KeyPart = string | number | bigint;
@@ -90,7 +90,7 @@ export function decodeKey(encoded: string, start = 0): TableKey {
 
 /** No encoded part is the beginning of another. @throws TypeError if it cannot be part of a key */
 export function encodePart(part: unknown): string {
-  if (!isKeyPart(part)) throw new InvalidKey(part);
+  if (!isKeyPart(part)) throw invalidKey(part);
   if (typeof part === "number") return encodeNumber(part);
   if (typeof part === "bigint") {
     scratch.writeUInt8(part < 0n ? 0 : 1);
