@@ -1,5 +1,6 @@
 // grpc.health.v1.Health of a process with many groups. Probes and gRPC's own health checks name no group, and get what /readyz reports.
-// While the process is a member of group 0, they get its readiness instead, because calls without a group go there.
+// While the process is a member of group 0, they get its readiness instead, because calls without a group go there. Those calls still
+// reach a replica that has left the group. So a watch, by which a channel picks its nodes, follows group 0 for as long as it is open.
 //
 // All watches are served here, because they outlive their groups. gRPC repeats a failed watch after pauses of up to two minutes.
 
@@ -61,16 +62,17 @@ export function hostHealthRoutes(
   }
   const maxWatches = maxHealthWatches(options);
   const own = healthService({ readiness, calls: { stream }, clock, services: () => BUILT_IN, maxWatches });
+  const hasGroupZero = (): boolean => groups.find(0n)?.open !== undefined;
   const isInGroupZero = (): boolean => groups.find(0n)?.open?.started.node.isMember === true;
   // gRPC avoids a node that refuses its health check, but uses one that has none. That check does not get the tokens of calls.
   access.isHiddenWithoutToken = ({ method, namesGroup }) =>
-    method === Health.method.watch && namesGroup !== true && !isInGroupZero();
+    method === Health.method.watch && namesGroup !== true && !hasGroupZero();
 
   /** Returns undefined if the named group is not open here. */
-  const find = (id: GroupId | undefined): HealthService | undefined =>
-    id === undefined && !isInGroupZero() ? own : groups.findForCall(id ?? 0n)?.health();
+  const find = (id: GroupId | undefined, reportsGroupZero: boolean): HealthService | undefined =>
+    id === undefined && !reportsGroupZero ? own : groups.findForCall(id ?? 0n)?.health();
   const select = (context: HandlerContext): HealthService => {
-    const service = find(groupOf(context));
+    const service = find(groupOf(context), isInGroupZero());
     if (service === undefined) throw unknownGroup(0n);
     return service;
   };
@@ -80,11 +82,12 @@ export function hostHealthRoutes(
     service: string,
     signal: AbortSignal,
   ): AsyncGenerator<HealthReport> {
+    const current = (): HealthService | undefined => find(id, hasGroupZero());
     let last: HealthReport | undefined;
     while (!signal.aborted) {
-      const source = find(id);
+      const source = current();
       // The watches of absent groups share the timer and the limit of the process.
-      for await (const report of (source ?? own).follow(service, signal, () => find(id) !== source)) {
+      for await (const report of (source ?? own).follow(service, signal, () => current() !== source)) {
         const next = source === undefined ? ABSENT : report;
         if (next.status !== last?.status) yield next;
         last = next;

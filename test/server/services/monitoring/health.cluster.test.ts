@@ -236,7 +236,7 @@ describe("a host", () => {
       expect(await client.check({ service })).toMatchObject({ status: SERVING });
   });
 
-  test("reports group 0 to the calls without a group only while it is a member", async () => {
+  test("that has left group 0 passes probes, but keeps channels away", async () => {
     const members = await addressesFor(2);
     const [first, second] = await Promise.all(members.map((self) => startHost({ self })));
     if (first === undefined || second === undefined) throw new Error("a host is missing");
@@ -253,8 +253,8 @@ describe("a host", () => {
     expect(await first.client.check({})).toMatchObject({ status: NOT_SERVING });
     await expect.poll(() => leaving.node.handOver().then(() => staying.node.isLeader)).toBe(true);
     await expect.poll(() => staying.node.removeNode(first.host.id)).toBeDefined();
-    expect(await nextStatus(watch)).toBe(SERVING);
-    expect(await first.client.check({})).toMatchObject({ status: SERVING });
+    await expect.poll(() => first.client.check({})).toMatchObject({ status: SERVING });
+    expect(await firstOf(first.client.watch({}))).toMatchObject([{ status: NOT_SERVING }]);
   });
 
   test("keeps the watch of an absent group open, and follows the group while it is here", async () => {
