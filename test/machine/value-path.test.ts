@@ -97,6 +97,25 @@ test.each<[string, unknown]>([
   await expect(queries.get()).rejects.toThrow(`but contains ${type}`);
 });
 
+test("a handler that rewords the error about a key keeps its own text", async () => {
+  const key: unknown = undefined;
+  const machine = defineDurableMachine({
+    tables: { rows: table<string, number>() },
+    commands: {
+      put: {
+        apply({ rows }) {
+          try {
+            rows.put(key as string, 1);
+          } catch (error) {
+            throw Object.assign(Object(error), { message: "the customer is missing" });
+          }
+        },
+      },
+    },
+  });
+  await expect((await standalone(machine)).commands.put()).rejects.toThrow("the customer is missing");
+});
+
 test("the type of an invalid key reaches the caller, but not the state of a replicated machine", async () => {
   const key: unknown = Buffer.from("ada");
   const machine = defineDurableMachine({

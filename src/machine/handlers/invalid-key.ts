@@ -2,24 +2,26 @@
 // the same in every version, although that one does not name the type of the key.
 
 import { shown } from "../../util/shown.js";
+import { messageOf } from "../../util/thrown.js";
 
 const RULE =
   "a key must be a valid Unicode string, a number, a bigint of up to 64 bits, or an array of those";
 
 let isReplicated = false;
 /** They are kept beside the errors, because a handler could also store an error's class or its properties. */
-const explanations = new WeakMap<object, string>();
+const explanations = new WeakMap<object, { readonly message: string; readonly explanation: string }>();
 
 export function invalidKey(part: unknown): TypeError {
   const explanation = `${RULE}, but contains ${shown(part)}`;
   const error = new TypeError(isReplicated ? `${RULE}, but contains ${String(part)}` : explanation);
-  explanations.set(error, explanation);
+  explanations.set(error, { message: error.message, explanation });
   return error;
 }
 
-/** Returns the message for callers, if the error is about a key. */
+/** Returns the message for callers, if the error is about a key and no handler has reworded it. */
 export function explanationOfKey(error: unknown): string | undefined {
-  return explanations.get(Object(error));
+  const known = explanations.get(Object(error));
+  return known !== undefined && known.message === messageOf(error) ? known.explanation : undefined;
 }
 
 /** Calls a handler or a migration that every replica runs. */
