@@ -31,7 +31,7 @@ RUN chmod 0755 dist/cli/main.js \
     && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/raft-node \
     && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/placement-center
 
-# Fewer arenas and a smaller young generation save about a quarter of a node's memory (docs/reference/performance.md).
+# Fewer arenas and a smaller young generation save some of a node's memory (docs/reference/performance.md).
 ENV NODE_ENV=production \
     MALLOC_ARENA_MAX=2 \
     NODE_OPTIONS=--max-semi-space-size=16 \
