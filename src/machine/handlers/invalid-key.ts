@@ -8,7 +8,7 @@ const RULE =
   "a key must be a valid Unicode string, a number, a bigint of up to 64 bits, or an array of those";
 
 let isReplicated = false;
-/** They are kept beside the errors, because a handler could also store an error's class or its properties. */
+/** The explanation is kept beside its error, because a handler could also store the error's class or properties. */
 const explanations = new WeakMap<object, { readonly message: string; readonly explanation: string }>();
 
 export function invalidKey(part: unknown): TypeError {
