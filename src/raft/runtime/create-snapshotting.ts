@@ -1,0 +1,44 @@
+// Connects a node's snapshots with its log, its state machine and its peers.
+
+import type { Status } from "../core/status.js";
+import type { LogIndex } from "../core/types.js";
+import type { Peers } from "./membership/peers.js";
+import type { NodeContext } from "./node-context.js";
+import { completeCompaction, type RaftNodeOptions } from "./options.js";
+import { Snapshotting, type SnapshottingParts } from "./snapshots/snapshotting.js";
+import type { EventHub } from "./status/events.js";
+
+interface SnapshottingContext extends NodeContext {
+  readonly options: Pick<RaftNodeOptions, "log" | "stateMachine" | "snapshots" | "compaction">;
+  readonly peers: Pick<Peers, "membership" | "isActive">;
+  readonly events: Pick<EventHub, "emit">;
+  readonly applied: LogIndex;
+  coreStatus(): Status;
+}
+
+export function createSnapshotting(
+  context: SnapshottingContext,
+  applier: SnapshottingParts["applier"],
+): Snapshotting {
+  const { options, peers, events } = context;
+  const { log, stateMachine, snapshots, compaction } = options;
+  return new Snapshotting(context, {
+    log,
+    snapshots,
+    stateMachine,
+    applier,
+    membership: () => peers.membership,
+    applied: context.applied,
+    progress: () => (context.isLeader ? (context.coreStatus().progress ?? []) : []),
+    isActive: (id) => peers.isActive(id),
+    compaction: {
+      ...completeCompaction(compaction, stateMachine.inMemory),
+      // A migration can move the state from memory to disk.
+      get snapshots() {
+        return completeCompaction(compaction, stateMachine.inMemory).snapshots;
+      },
+    },
+    created: ({ metadata }) =>
+      events.emit("snapshot", { kind: "created", index: metadata?.index ?? 0n, term: metadata?.term ?? 0n }),
+  });
+}
