@@ -161,9 +161,13 @@ function readLeafNode(walk: Walk, page: Buffer, node: number, key: Buffer, place
 }
 
 function readOverflow(walk: Walk, page: Buffer, at: number, valueBytes: number): Buffer | string {
-  const count = overflowPageCount(valueBytes, walk.file.meta.pageBytes);
   const first = page.readBigUInt64LE(at);
-  if (page.readBigUInt64LE(at + 16) !== BigInt(count) || first > BigInt(Number.MAX_SAFE_INTEGER)) {
+  // A value keeps all of its pages if it shrinks in the transaction that has written it.
+  const count = Number(page.readBigUInt64LE(at + 16));
+  if (
+    count < overflowPageCount(valueBytes, walk.file.meta.pageBytes) ||
+    first > BigInt(Number.MAX_SAFE_INTEGER)
+  ) {
     return `a value of ${valueBytes} bytes cannot take the pages it claims`;
   }
   const pages = readPages(walk, Number(first), count);

@@ -7,9 +7,10 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { DeleteRangeRequestSchema, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import type { Command } from "../../../../src/raft/runtime/ports.js";
-import { encodeDeleteRange, encodeTxn } from "../../../../src/store/kv/commands/kv-command.js";
+import { encodeDeleteRange, encodeEtcdTxn, encodeTxn } from "../../../../src/store/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
 import { prefixSpan } from "../../../../src/store/kv/kv-key-range.js";
 import type { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
@@ -210,6 +211,25 @@ test("a deletion over several transactions is atomic, even after a crash", async
   expect((await snapshotBytes(crashed)).equals(before)).toBe(true);
   await applyAll(crashed, [deletion]);
   expect((await snapshotBytes(crashed)).equals(await snapshotBytes(machine))).toBe(true);
+});
+
+test("a store opens after a crash in a transaction that has enlarged a value and then deleted it", async () => {
+  const { machine } = await openMachine({ flushBytes: 200_000 });
+  await applyAll(machine, [allowCommand(1n), ...sets(2, 1_500, 10)]);
+  await machine.flush();
+  // Only nested transactions of etcd's API can change a key twice.
+  const writes = [
+    { case: "requestPut", value: { key: Buffer.from("k10"), value: Buffer.alloc(20_000) } },
+    { case: "requestDeleteRange", value: { key: Buffer.from("k"), rangeEnd: Buffer.from("l") } },
+  ] as const;
+  const txn = create(EtcdTxnRequestSchema, {
+    success: writes.map((request) => ({
+      request: { case: "requestTxn" as const, value: { success: [{ request }] } },
+    })),
+  });
+  const copies = await copiesOfEachWrite(machine, [{ index: 1_502n, term: 1n, data: encodeEtcdTxn(txn) }]);
+  const { machine: crashed } = await openMachine({ dir: copies[1] ?? "" });
+  expect(textOf(crashed, "k10")).toBe("x".repeat(10));
 });
 
 test("a snapshot is point-in-time and does not block commands on the disk", async () => {
