@@ -113,7 +113,10 @@ export class RawNode {
     return tick(this.raft);
   }
 
-  /** Starts an election now, with a pre-vote if that is configured. */
+  /**
+   * Starts an election now, with a pre-vote if that is configured. With lease reads, that can break a lease: this node votes for
+   * itself, although its leader may still rely on it. Use `transferLeader` on the leader instead.
+   */
   campaign(): StepOutcome {
     return startElection(this.raft, false);
   }

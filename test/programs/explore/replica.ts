@@ -51,7 +51,7 @@ export class Replica {
   readonly node: RawNode;
   /** The writes that the storage serves but the disk lacks, oldest first. */
   readonly writes: Write[] = [];
-  /** The search never ticks, so random timeouts would only multiply its states. */
+  /** Scenarios decide when a node campaigns, so random timeouts would only multiply the states. */
   randomInt = (min: number, _max: number): number => min;
   private readonly storage: MemoryStorage;
   private readonly unapplied: Entry[] = [];
