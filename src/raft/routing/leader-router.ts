@@ -31,6 +31,8 @@ export interface RoutedNode {
   readonly isMember?: boolean | undefined;
   /** Set while the node forms or joins a cluster by itself. */
   readonly waitingFor?: string | undefined;
+  /** @internal */
+  readonly forming?: { readonly ignoresPeers: boolean } | undefined;
   /** The local state must not be read. Default false. */
   readonly isStateLost?: boolean | undefined;
   /** The local state has diverged, and must not be read. Default false. */
@@ -208,9 +210,10 @@ export class LeaderRouter {
 
   /** Throws if this node is in no cluster. The error is the retryable `noLeader` only if the node will join without an operator. */
   #requireCluster(): void {
-    const { leaderId, isMember, waitingFor } = this.#node;
+    const { leaderId, isMember, waitingFor, forming } = this.#node;
     if (leaderId !== undefined) return;
-    if (isMember === false && waitingFor !== undefined) throw new RaftNodeError("noLeader", waitingFor);
+    const isOutside = isMember === false || forming?.ignoresPeers === true;
+    if (isOutside && waitingFor !== undefined) throw new RaftNodeError("noLeader", waitingFor);
     this.requireMember();
   }
 }

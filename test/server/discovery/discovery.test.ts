@@ -9,13 +9,14 @@ import type { Discovery } from "../../../src/server/discovery/discovery.js";
 import { DiscoveryNotServed, type DiscoveryPeers } from "../../../src/server/discovery/ports.js";
 import { World } from "../../../src/testing/cluster/world.js";
 import { delay } from "../../../src/util/delay.js";
-import { Pod } from "../../programs/simulation/pods/pod.js";
+import { Pod, type Run } from "../../programs/simulation/pods/pod.js";
 
 interface Waiting {
   readonly node: RaftNode;
   readonly discovery: Discovery;
   readonly warnings: readonly string[];
   readonly pass: (electionTimeouts: number) => Promise<void>;
+  readonly restart: () => Promise<Run>;
 }
 
 /** Starts an empty node at `b:1`. */
@@ -38,6 +39,11 @@ async function start(addresses: readonly string[], discover: DiscoveryPeers["dis
     discovery,
     warnings,
     pass: (count) => world.run(delay(world.clock, count * node.electionTimeoutMs)),
+    async restart() {
+      pod.stop();
+      await world.run(pod.start(addresses));
+      return pod.run ?? expect.fail("the node has not restarted");
+    },
   };
 }
 
@@ -109,3 +115,47 @@ test.each([
   await Promise.all([node.initialize(members), pass(10)]);
   expect(warnings).toEqual(Array(count).fill(expect.stringContaining("member remove 2")));
 });
+
+/** Starts a node that has crashed just after it stored the first membership, with members at `a:1` and `c:1`. */
+async function restartedWhileForming(respond: (address: string, own: NodeDescription) => NodeDescription) {
+  const addresses = ["b:1", "a:1", "c:1"];
+  let isRestarted = false;
+  const { node, pass, restart } = await start(addresses, async (address, own) =>
+    isRestarted ? respond(address, own) : other({ address }),
+  );
+  await Promise.all([node.initialize(addresses.map((address, at) => ({ id: at + 1, address }))), pass(1)]);
+  isRestarted = true;
+  const run = await restart();
+  await pass(1);
+  return run;
+}
+
+type Member = (own: NodeDescription) => MessageInitShape<typeof NodeDescriptionSchema> | Error;
+const MEMBERS = {
+  empty: () => ({ empty: true }),
+  forming: ({ bootstrapId }) => ({ bootstrapId }),
+  "with data": ({ bootstrapId }) => ({ bootstrapId, hasData: true }),
+  foreign: () => ({ bootstrapId: 7n }),
+  silent: () => new Error("connection refused"),
+  "without discovery": () => new DiscoveryNotServed(),
+} satisfies Record<string, Member>;
+
+test.each<[keyof typeof MEMBERS, keyof typeof MEMBERS, string]>([
+  ["empty", "forming", "no leader is known"],
+  ["forming", "without discovery", "no leader is known"],
+  ["with data", "silent", "no leader is known"],
+  ["with data", "foreign", "no leader is known"],
+  ["forming", "silent", "it waits for c:1 (connection refused)"],
+  ["foreign", "silent", "a:1 belongs to another cluster"],
+])(
+  "after a restart while forming, with one member %s and one %s, a write fails with: %s",
+  async (a, c, message) => {
+    const { process } = await restartedWhileForming((address, own) => {
+      const member = MEMBERS[address === "a:1" ? a : c](own);
+      if (member instanceof Error) throw member;
+      return other({ address, ...member });
+    });
+    const write = process.call(() => process.client.write(Buffer.from("x"), { deadlineMs: 100 }));
+    await expect(write).rejects.toThrow(message);
+  },
+);

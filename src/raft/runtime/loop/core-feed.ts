@@ -2,6 +2,7 @@
 // because a queued heartbeat must count before the time that passed while it waited.
 
 import type { RawNode } from "../../core/raw-node.js";
+import type { FormingGuard } from "../bootstrap/forming-guard.js";
 import type { Comparison } from "../comparison/comparison.js";
 import type { LeaderLossDetector } from "../leadership/leader-loss.js";
 import type { NodeContext } from "../node-context.js";
@@ -25,6 +26,7 @@ export interface CoreFeedParts {
   readonly loop: Pick<ReadyLoop, "acceptsEntries" | "received" | "wakeAfterWrite">;
   readonly ticker: Ticker;
   readonly requests: Requests;
+  readonly forming: Pick<FormingGuard, "holdsProposals">;
   readonly snapshots: SnapshotStore;
   /** Undefined if the node never sleeps. */
   readonly sleep: Sleep | undefined;
@@ -47,7 +49,7 @@ export class CoreFeed {
   }
 
   #feedAll(): void {
-    const { node, requests, sleep, leaderLoss, loop } = this.parts;
+    const { node, requests, forming, sleep, leaderLoss, loop } = this.parts;
     this.#feedMessages();
     this.#feedReports();
     // A message of the leader that is still queued would end the early election. A sleeping group waits in the queue.
@@ -55,7 +57,7 @@ export class CoreFeed {
     this.#feedTicks();
     // Group commit: proposals cannot be written before the write in flight ends, so they may share their messages too.
     const isCollecting = requests.prefersLargerBatch && loop.wakeAfterWrite();
-    requests.flush(node, loop.acceptsEntries && !isCollecting);
+    requests.flush(node, loop.acceptsEntries && !isCollecting && !forming.holdsProposals);
   }
 
   #feedMessages(): void {

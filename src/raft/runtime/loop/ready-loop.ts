@@ -10,6 +10,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import type { Ready } from "../../core/ready.js";
 import type { LogIndex, NodeId, SoftState, Term } from "../../core/types.js";
 import type { Applier } from "../apply/applier.js";
+import type { FormingGuard } from "../bootstrap/forming-guard.js";
 import type { ApplyLag } from "../health/apply-lag.js";
 import type { PendingWrite } from "../health/disk-lag.js";
 import type { NodeContext } from "../node-context.js";
@@ -36,6 +37,7 @@ export interface ReadyLoopParts {
   readonly installBody: (snapshot: Snapshot) => Promise<void>;
   readonly applier: Applier;
   readonly reads: Reads;
+  readonly forming: Pick<FormingGuard, "committed">;
   /** Maximum number of Readys that wait for the disk. At the limit, the node accepts no entries until one is durable. */
   readonly maxInFlight: number;
   readonly tickIntervalMs: number;
@@ -179,7 +181,7 @@ export class ReadyLoop {
 
     stateChanged(ready.softState, hardState);
     reads.confirmed(ready.readStates);
-    // 4. Apply committed entries concurrently with the write. The applier calls advanceApplyTo.
+    // 4. Apply committed entries, without waiting for the write. The applier calls advanceApplyTo.
     if (snapshot !== undefined) applier.restore(snapshot, written ?? Promise.resolve());
     applier.apply(ready.committedEntries);
   }
@@ -188,7 +190,13 @@ export class ReadyLoop {
   #write({ snapshot, entries, hardState, mustSync }: Ready): Promise<void> | undefined {
     if (!mustSync && hardState === undefined) return undefined;
     this.context.metrics.count("appends");
-    const written = this.parts.log.append({ snapshot, entries, hardState, mustSync });
+    const isFirstCommit = hardState !== undefined && this.parts.forming.committed(hardState.commit);
+    const written = this.parts.log.append({
+      snapshot,
+      entries,
+      hardState,
+      mustSync: mustSync || isFirstCommit,
+    });
     if (!mustSync && written !== this.#written) written.catch(this.#fail);
     this.#written = written;
     return mustSync ? written : undefined;

@@ -6,12 +6,14 @@ import type { Random } from "../../../../src/testing/time/random.js";
 import { delay } from "../../../../src/util/delay.js";
 import type { Judge } from "./judge.js";
 import { PodNetwork } from "./network.js";
-import { type Folder, Pod, type PodEnvironment, type Run } from "./pod.js";
+import { type Folder, hasData, Pod, type PodEnvironment, type Run } from "./pod.js";
 
 const PODS = 5;
 
 export class Deployment implements PodEnvironment {
   readonly random: Random;
+  /** Whether the callers write, or only read. */
+  isWriting = true;
   readonly #network: PodNetwork;
   /** Whether faults may cost the majority. */
   readonly #isReckless: boolean;
@@ -69,6 +71,7 @@ export class Deployment implements PodEnvironment {
   started(run: Run): void {
     const { address } = run.pod;
     const changes = this.#networkChanges;
+    this.judge.mounted(this.deployed.map(({ folder }) => folder.id));
     const callers = this.runs
       .filter((other) => other.node.isLeader && this.#network.reach(other, address) === run)
       .filter((leader) => !this.#network.hangs(leader, address))
@@ -160,6 +163,13 @@ export class Deployment implements PodEnvironment {
       .every((voters) => 2 * voters.filter((id) => ids.includes(id)).length > voters.length);
   }
 
+  async write(leader: Run): Promise<void> {
+    this.#writes += 1;
+    const text = `<${this.#writes}>`;
+    await leader.node.propose(Buffer.from(text));
+    this.judge.acknowledged(leader, text);
+  }
+
   /** Writes on every leader, and reads on some of the nodes. */
   call(): void {
     const { judge, world } = this;
@@ -167,9 +177,8 @@ export class Deployment implements PodEnvironment {
     const ignore = (): void => {};
     for (const run of this.runs) {
       const { node, pod } = run;
-      this.#writes += 1;
-      const text = `<${this.#writes}>`;
-      if (node.isLeader) node.propose(Buffer.from(text)).then(() => judge.acknowledged(run, text), ignore);
+      if (hasData(run)) judge.committed(run);
+      if (node.isLeader && this.isWriting) this.write(run).catch(ignore);
       if (node.leaderId === undefined || !this.random.chance(0.2)) continue;
       node.readIndex().then(() => {
         judge.count("read");

@@ -8,7 +8,7 @@ type Fault = (deployment: Deployment, pod: Pod) => unknown;
 
 const MAX_DOWN_MS = 3_000;
 /** An empty node is added within this time, unless another fault prevents it. */
-const JOIN_MS = 3_000;
+export const JOIN_MS = 3_000;
 
 /** A silent voter that is not listed is reported within this time. */
 const REPORT_MS = 15_000;
@@ -25,7 +25,7 @@ async function restart(
   await deployment.start(pod, list);
 }
 
-async function startAll(deployment: Deployment): Promise<void> {
+export async function startAll(deployment: Deployment): Promise<void> {
   for (const pod of deployment.deployed) await deployment.start(pod);
 }
 

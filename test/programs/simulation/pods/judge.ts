@@ -27,6 +27,10 @@ interface Response {
 interface Cluster {
   /** The newest membership that any node has applied. */
   membership: Membership;
+  readonly firstVoters: readonly NodeId[];
+  hasCommitted: boolean;
+  /** Whether a pod has ever started while the folders in place were no majority of the first voters. */
+  hasLackedMajority: boolean;
   readonly writes: { readonly text: string; readonly atMs: number }[];
 }
 
@@ -145,8 +149,36 @@ export class Judge {
     }
   }
 
-  acknowledged({ node }: Run, text: string): void {
+  /** Call it when a pod starts, with the folders that all pods have. */
+  mounted(folders: readonly NodeId[]): void {
+    for (const cluster of this.clusters.values()) {
+      const inPlace = cluster.firstVoters.filter((id) => folders.includes(id));
+      cluster.hasLackedMajority ||= 2 * inPlace.length <= cluster.firstVoters.length;
+    }
+  }
+
+  /**
+   * Call it for a run that has data. The manual lists two cases of a second cluster that can happen here: every node on a list has lost
+   * its folder, so the clusters share none, or a majority of the first folders was missing.
+   */
+  committed({ node }: Run): void {
+    const own = this.clusters.get(node.membership.bootstrapId);
+    if (own === undefined || own.hasCommitted) return;
+    for (const other of this.clusters.values()) {
+      if (!other.hasCommitted) continue;
+      const shared = own.firstVoters.filter(
+        (id) => isMember(other.membership, id) || other.firstVoters.includes(id),
+      );
+      const isListed = shared.length === 0 || own.hasLackedMajority || other.hasLackedMajority;
+      this.require(isListed, "only one cluster commits", `nodes ${shared.join()} belong to two`);
+    }
+    own.hasCommitted = true;
+  }
+
+  acknowledged(run: Run, text: string): void {
+    const { node } = run;
     this.count("write");
+    this.committed(run);
     this.clusters.get(node.membership.bootstrapId)?.writes.push({ text, atMs: this.#nowMs });
   }
 
@@ -198,7 +230,7 @@ export class Judge {
   }
 
   #checkChange(after: Membership): void {
-    const cluster = this.clusters.get(after.bootstrapId) ?? { membership: after, writes: [] };
+    const cluster = this.clusters.get(after.bootstrapId) ?? newCluster(after);
     this.clusters.set(after.bootstrapId, cluster);
     const before = cluster.membership;
     if (after.index <= before.index) return;
@@ -222,4 +254,14 @@ export class Judge {
       );
     }
   }
+}
+
+function newCluster(membership: Membership): Cluster {
+  return {
+    membership,
+    firstVoters: membership.voters,
+    hasCommitted: false,
+    hasLackedMajority: false,
+    writes: [],
+  };
 }

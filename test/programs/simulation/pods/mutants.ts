@@ -48,6 +48,24 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
     replace: "void [id, address];",
   },
   {
+    name: "forming resumed without asking",
+    why: "a founder's returning folder replaces the cluster that has formed without it",
+    find: "return !this.ignoresPeers;",
+    replace: "return true;",
+  },
+  {
+    name: "forming with a deferred first commit",
+    why: "after a power cut, the majority of an unused cluster waits for the other nodes",
+    find: "mustSync: mustSync || isFirstCommit",
+    replace: "mustSync: mustSync || (isFirstCommit && false)",
+  },
+  {
+    name: "forming with commands before the first commit",
+    why: "after a power cut, a majority that has an acknowledged write waits for the other nodes",
+    find: "return this.#awaitsFirstCommit;",
+    replace: "return false;",
+  },
+  {
     name: "new node votes at once",
     why: "a node without the log counts towards the majority",
     find: 'const steps: MembershipStep[] = [{ type: "addLearner", id, address }];',

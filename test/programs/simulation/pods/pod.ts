@@ -4,6 +4,7 @@ import type { NodeId } from "../../../../src/raft/core/types.js";
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
 import { BOOTSTRAP_INDEX } from "../../../../src/raft/runtime/membership/membership.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
+import type { DurableLog, HardState } from "../../../../src/raft/runtime/ports.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { Discovery } from "../../../../src/server/discovery/discovery.js";
 import type { DiscoveryPeers, JoinRecord } from "../../../../src/server/discovery/ports.js";
@@ -72,6 +73,7 @@ export class Pod {
     const compaction = { afterEntries: 40, keepEntries: 5 };
     const process = new NodeProcess(folder.id, world, { logger: SILENT, compaction }, folder.process);
     folder.process = process;
+    deferFirstCommit(process.log);
     const state = new TextStateMachine();
     const node = await process.start(state).catch((error: unknown) => {
       process.crash();
@@ -111,6 +113,18 @@ export class Pod {
     this.stop();
     this.folder = folder;
   }
+}
+
+/** As in LMDB, a commit index alone waits for the next write. Only the first one matters here, because it shows that a cluster has data. */
+function deferFirstCommit(log: DurableLog): void {
+  const append = log.append.bind(log);
+  let deferred: HardState | undefined;
+  log.append = (write) => {
+    const { hardState = deferred, mustSync } = write;
+    const isDeferred = !mustSync && log.storage.initialState().hardState.commit <= BOOTSTRAP_INDEX;
+    deferred = isDeferred ? hardState : undefined;
+    return isDeferred ? Promise.resolve() : append({ ...write, hardState });
+  };
 }
 
 function joinRecord(folder: Folder, flush: () => Promise<void>): JoinRecord {

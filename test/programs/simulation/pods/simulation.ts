@@ -8,6 +8,7 @@ import { messageOf } from "../../../../src/util/thrown.js";
 import type { DatabaseOutcome } from "../database/simulation.js";
 import { Deployment } from "./deployment.js";
 import { FAULTS } from "./faults.js";
+import { FORMING_FAULTS } from "./forming-faults.js";
 import { Judge } from "./judge.js";
 
 export const PODS_THEME = "pods";
@@ -17,6 +18,8 @@ export const PODS_EFFECTS = [
   ...new Set(FAULTS.map(([name]) => name)),
   ...[
     "formed",
+    "founder returned",
+    "power cut",
     "added",
     "replaced",
     "removed",
@@ -63,6 +66,7 @@ async function play(deployment: Deployment): Promise<void> {
   world.clock.every(CALL_EVERY_MS, () => judge.checkUnlistedVoters(deployment.runs));
   // Short pauses put faults in the middle of forming and joining.
   const maxPauseMs = random.pick([1_500, 6_000, 6_000]);
+  if (random.chance(0.5)) await random.pick(FORMING_FAULTS)(deployment);
   await deployment.startSome();
   for (let count = 0; count < FAULTS_PER_SEED && judge.violation === undefined; count += 1) {
     await deployment.pause(random.between(0, maxPauseMs) * random.float());
@@ -75,7 +79,7 @@ async function play(deployment: Deployment): Promise<void> {
   if (judge.violation === undefined) await settle(deployment);
 }
 
-/** Ends all faults. An operator only does what the nodes advise: delete removed folders, and remove voters that are gone. */
+/** Ends all faults. An operator only does what the nodes advise: give up removed and foreign folders, and remove voters that are gone. */
 async function settle(deployment: Deployment): Promise<void> {
   const { world, judge, deployed } = deployment;
   world.note("fault", "all faults end");
@@ -83,7 +87,8 @@ async function settle(deployment: Deployment): Promise<void> {
   deployment.stopAll();
   for (let seconds = 0; seconds < SETTLE_SECONDS && !areVoters(deployment); seconds += 1) {
     for (const pod of deployed) {
-      if (judge.removed.has(pod.folder.id)) pod.mount();
+      const isForeign = pod.run?.node.waitingFor?.includes("move this folder away") === true;
+      if (isForeign || judge.removed.has(pod.folder.id)) pod.mount();
       await deployment.start(pod, deployed);
     }
     removeReportedVoter(deployment);
@@ -117,9 +122,10 @@ function areVoters({ deployed }: Deployment): boolean {
 
 /** Returns why the pods need a person, if they do. */
 function excuseOf(deployment: Deployment): string | undefined {
-  const { runs } = deployment;
+  const { runs, judge } = deployment;
   const clusters = new Set(runs.flatMap(({ node }) => node.membership.bootstrapId ?? []));
-  if (clusters.size > 1) return "in two clusters";
+  // The judge has checked how each cluster has come to commit.
+  if ([...clusters].filter((id) => judge.clusters.get(id)?.hasCommitted).length > 1) return "in two clusters";
   if (clusters.size === 0 && runs.some(({ folder }) => folder.joinRecord)) return "without data";
   return deployment.hasMajority() ? undefined : "without majority";
 }
