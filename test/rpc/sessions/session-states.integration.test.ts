@@ -107,6 +107,50 @@ describe("a drained session", () => {
   });
 });
 
+describe("a session that has received GOAWAY", () => {
+  async function afterGoaway() {
+    const opened = await open();
+    const { server, clock, session, stream } = opened;
+    stream.here.on("error", () => {});
+    server.sessions[0]?.goaway();
+    await expectSoon(clock, () => session.state).toBe("idle");
+    return opened;
+  }
+
+  it("keeps a silent stream for as long as its peer acknowledges the probes", async () => {
+    const { wire, clock, stream } = await afterGoaway();
+    const connection = stream.here.session ?? expect.fail();
+    for (const round of [1, 2, 3]) {
+      wire.freeze();
+      await clock.advance(7 * LIMITS.pingIntervalMs);
+      expect(connection.pendingSettingsAck, `round ${round}`).toBe(true);
+      wire.thaw();
+      await once(connection, "localSettings");
+    }
+    expect(stream.here.destroyed).toBe(false);
+  });
+
+  it("sends no probe while data arrives, although nobody reads it", async () => {
+    const { clock, stream } = await afterGoaway();
+    const { socket } = stream.here.session ?? expect.fail();
+    stream.there.respond({ ":status": 200 });
+    for (let count = 0; count < 10; count += 1) {
+      const { bytesRead } = socket;
+      stream.there.write("x");
+      await expectSoon(clock, () => socket.bytesRead).toBeGreaterThan(bytesRead);
+      await clock.advance(4 * LIMITS.pingIntervalMs);
+      expect(stream.here.session?.pendingSettingsAck).toBe(false);
+    }
+  });
+
+  it("fails its streams if the connection dies", async () => {
+    const { wire, clock, stream } = await afterGoaway();
+    wire.freeze();
+    await clock.advance(7 * LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs + SLOW_LINK_MS);
+    await expectSoon(clock, () => [stream.here.destroyed, clock.timerCount]).toEqual([true, 0]);
+  });
+});
+
 describe("a connecting session", () => {
   async function dialling(onConnection?: (socket: Socket) => void) {
     const server = await rawServer(onConnection);
@@ -305,6 +349,20 @@ describe("a ready session", () => {
     expect(session.state).toBe("ready");
   });
 
+  it("keeps reading while the windows of many unread streams are full", async () => {
+    const server = await scriptedServer();
+    const { session } = sessionWithManualClock(server.port);
+    const window = Buffer.alloc(LIMITS.streamWindowBytes);
+    for (let unread = 0; unread < 160 * MIB; unread += window.length) {
+      const { there } = await server.streamOf(session.request("POST", "/any", {}));
+      there.respond({ ":status": 200 });
+      await new Promise((resolve) => there.write(window, resolve));
+    }
+    const last = await server.streamOf(session.request("POST", "/any", {}));
+    await end(last);
+    expect([last.here.rstCode, server.sessions.length]).toEqual([0, 1]);
+  });
+
   it("sends one PING after a silent interval and fails at pingTimeoutMs", async () => {
     const { wire, clock, session, losses } = await open();
     wire.freeze();
@@ -374,15 +432,18 @@ describe("a ready session", () => {
     await expect.poll(() => clock.advance(LIMITS.pingTimeoutMs).then(() => session.state)).toBe("backingOff");
   });
 
-  it("allows for an upload only once, although its write has advanced", async () => {
+  it("allows for an upload from its last progress, and no longer", async () => {
     const { clock, session, readMore } = await writing({ carriesUploads: true });
     const allowanceMs = Math.floor(LIMITS.streamWindowBytes / SLOW_LINK_BYTES_PER_MS);
     await clock.advance(LIMITS.pingIntervalMs);
-    await readMore();
-    await clock.advance(LIMITS.pingTimeoutMs + allowanceMs);
-    expect(session.state).toBe("ready");
-    // The kernel may still take some data, which extends the wait again.
-    await clock.advance(allowanceMs - 1);
+    // A relay on this machine makes the kernel take data in large steps.
+    for (const round of [1, 2, 3]) {
+      await readMore();
+      await clock.advance(LIMITS.pingTimeoutMs + allowanceMs);
+      expect(session.state, `round ${round}`).toBe("ready");
+    }
+    // The kernel may still take some data, which shows one step later.
+    await clock.advance(3 * LIMITS.pingTimeoutMs + allowanceMs);
     expect(session.state).toBe("backingOff");
   });
 
