@@ -252,6 +252,14 @@ test.each([
   expect([work.mock.calls.length, outcome]).toEqual([runs, result]);
 });
 
+test("whileHeld of a client releases its lease if its work cannot reach another service", async () => {
+  const { db } = await start({ machine, expose });
+  const epoch = await db.commands.join({ name: "w1", ttlMs });
+  const error = new ConnectError("the other service is down", Code.Unavailable);
+  await expect(db.leases.workers.whileHeld("w1", epoch, () => Promise.reject(error))).rejects.toBe(error);
+  await expect(db.leases.workers.renew("w1", epoch)).rejects.toMatchObject({ code: "notFound" });
+});
+
 test("whileHeld of a client rejects if no node lists the table", async () => {
   const { db } = await start({ machine, expose: { leases: ["workers"] } });
   const call = db.leases.seats.whileHeld(["row", 0], 1, () => {});
