@@ -28,6 +28,7 @@ export interface StopOptions {
 
 export interface StopContext extends TransferContext, FinalSnapshotContext {
   isLeaving: boolean;
+  readonly isMajorityDown: boolean;
   state: NodeState;
   readonly options: Pick<RaftNodeOptions, "id" | "log" | "stateMachine">;
   readonly requests: Pick<Requests, "proposals" | "transfers">;
@@ -92,6 +93,8 @@ export async function handOver(context: StopContext, deadlineMs: number): Promis
   try {
     await transferLeadership(context, chooseSuccessor(context), { deadlineMs });
   } catch (error) {
+    // Nobody is left to elect, as when all nodes stop together.
+    if (context.isMajorityDown) return true;
     context.logger.warn(
       { error },
       "leadership was not transferred before the stop; the other nodes will elect a leader",
@@ -108,7 +111,8 @@ function chooseSuccessor(context: StopContext): NodeId | undefined {
   const named = core.progress?.find(({ id }) => id === transfers.target);
   if (named !== undefined && peers.isActive(named.id) && canTakeOver(named, core.firstIndex)) return named.id;
   const best = mostUpToDate(core, options.id, peers);
-  if (best !== transfers.target) transfers.abandon();
+  if (best !== transfers.target)
+    transfers.abandon("this node is about to stop, and transfers leadership to a voter that has caught up");
   return best;
 }
 

@@ -115,7 +115,7 @@ export class LeaderLossDetector {
   check(): void {
     const { node, clock, isDown, electionTimeoutMs, leaseMs } = this.parts;
     const { role, earlyElection } = node.raft;
-    if (earlyElection !== undefined && !this.#reachesQuorum()) node.cancelEarlyElection();
+    if (earlyElection !== undefined && !this.reachesQuorum()) node.cancelEarlyElection();
     if (role.kind !== "follower" || role.leader === NO_NODE) return;
     let waitMs: number;
     if (isDown(role.leader)) waitMs = LEASE_MARGIN * leaseMs;
@@ -132,11 +132,11 @@ export class LeaderLossDetector {
 
   #report(): void {
     this.#isLeaderSilent = false;
-    this.parts.node.reportLeaderUnreachable(this.#reachesQuorum() ? this.#successors() : []);
+    this.parts.node.reportLeaderUnreachable(this.reachesQuorum() ? this.#successors() : []);
   }
 
   /** If a majority seems down, the network has probably failed, and the leader will be back when it recovers. */
-  #reachesQuorum(): boolean {
+  reachesQuorum(): boolean {
     const { node, isDown } = this.parts;
     const { tracker } = node.raft;
     return tracker.hasQuorum(new Set(tracker.ids().filter((id) => !isDown(id))));

@@ -39,8 +39,7 @@ export class Transfers {
   }
 
   /** Fails the transfer in progress, so that another one can start. */
-  abandon(): void {
-    const why = "this node is about to stop, and transfers leadership to a voter that has caught up";
+  abandon(why: string): void {
     for (const call of [...(this.#current?.waiting ?? [])])
       call.reject(new RaftNodeError("proposalDropped", why, { reason: "transferInProgress" }));
   }

@@ -242,3 +242,19 @@ test("an election ends within the usual timeout if a member lacks fast failover"
   expect(group.leader()).toBeDefined();
   await group.stop();
 });
+
+test.each([
+  { down: [2n, 3n], leader: 1n },
+  { down: [3n], leader: 2n },
+])("a hand-over ends at once and without a warning while $down are down", async ({ down, leader }) => {
+  const { group, notice } = await scene(3);
+  for (const id of down) group.crash(id);
+  await group.clock.advance(2 * TICK_MS);
+  const startedMs = group.clock.nowMs();
+  const handingOver = group.node(1n).handOver();
+  for (const id of down) await notice(id, 1n);
+  await group.settled(handingOver);
+  expect([group.node(1n).leaderId, group.at(1n).warnings]).toEqual([leader, []]);
+  expect(group.clock.nowMs() - startedMs).toBeLessThanOrEqual(TICK_MS);
+  await group.stop();
+});
