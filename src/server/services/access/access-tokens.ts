@@ -1,7 +1,7 @@
 // The access tokens of a node, with their names and permissions. The file holds only hashes, so reading it does not allow a
 // login. A token is 32 random bytes and cannot be guessed, so one round of SHA-256 is enough, and is cheap enough for every call.
 
-import { hash, randomBytes, timingSafeEqual } from "node:crypto";
+import { hash, randomBytes } from "node:crypto";
 import { parse, TomlError } from "smol-toml";
 import { ACCESS_ROLES, type AccessRole } from "./access-policy.js";
 
@@ -32,9 +32,9 @@ export interface NewToken extends TokenEntry {
 
 /** Every request is compared with all prefixes of its token. */
 const MAX_PREFIXES = 64;
-/** Every call is compared with all tokens. */
-const MAX_TOKENS = 256;
-const MAX_FILE_CHARACTERS = 256 * 1024;
+/** The node parses a changed file in one piece, so its size bounds that pause. */
+const MAX_TOKENS = 10_000;
+const MAX_FILE_CHARACTERS = 4 * 1024 * 1024;
 const NAME = /^[A-Za-z0-9._@-]{1,64}$/;
 const SHA256 = /^[0-9a-f]{64}$/;
 const TOKEN = /^[A-Za-z0-9._~+/=-]{16,512}$/;
@@ -44,18 +44,15 @@ const PREFIX = "pct_";
 
 /** The tokens that a node accepts. */
 export class TokenTable {
-  readonly #entries: readonly { readonly entry: TokenEntry; readonly digest: Buffer }[];
+  readonly #byHash: ReadonlyMap<string, TokenEntry>;
 
   constructor(readonly entries: readonly TokenEntry[]) {
-    this.#entries = entries.map((entry) => ({ entry, digest: Buffer.from(entry.sha256, "hex") }));
+    this.#byHash = new Map(entries.map((entry) => [entry.sha256.toLowerCase(), entry]));
   }
 
-  /** Takes the same time whether or not the token is known. */
+  /** The time of a lookup can reveal something about a hash at most, and a hash does not allow a login. */
   find(token: string): TokenEntry | undefined {
-    const presented = hash("sha256", token, "buffer");
-    let found: TokenEntry | undefined;
-    for (const { entry, digest } of this.#entries) if (timingSafeEqual(digest, presented)) found = entry;
-    return found;
+    return this.#byHash.get(hash("sha256", token));
   }
 }
 

@@ -426,17 +426,19 @@ describe("a tokens file", () => {
     ],
     ["a number for token", "token = 1", /no \[\[token\]\]/],
     ["a token that is not a table", "token = [1]", /token 1 is not a table/],
-    [
-      "too many tokens",
-      Array.from({ length: 257 }, (_, at) => tokenLines(createToken(`t${at}`, ["client"])).join("\n")).join(
-        "\n",
-      ),
-      /257 tokens, at most 256/,
-    ],
-    ["too many characters", "#".repeat(300_000), /300000 characters/],
+    ["too many tokens", "[[token]]\n".repeat(10_001), /10001 tokens, at most 10000/],
+    ["too many characters", "#".repeat(5_000_000), /5000000 characters/],
   ])("is rejected with an explanation if it contains %s", (_, text, message) => {
     expect(() => parseTokens(text, "t")).toThrow(AccessConfigInvalid);
     expect(() => parseTokens(text, "t")).toThrow(message);
+  });
+
+  test("holds a token for each of 10,000 workers", () => {
+    const tokens = Array.from({ length: 10_000 }, (_, at) =>
+      createToken(`w${at}`, ["client"], { prefixes: [`w${at}/`] }),
+    );
+    const table = parseTokens(tokens.flatMap(tokenLines).join("\n"), "t");
+    expect(tokens.filter(({ name, token }) => table.find(token)?.name !== name)).toEqual([]);
   });
 
   test("has exactly one line if it holds a single token", () => {
