@@ -27,6 +27,7 @@ import { peerTls } from "../security/node-certificates.js";
 import type { Certificates, ServerTls } from "../security/tls.js";
 import { advertisedAddress } from "./addresses.js";
 import type { HostProcess } from "./host-process.js";
+import { warnOfLoopback } from "./loopback-warning.js";
 
 /** The routes and pages that the listeners serve. */
 export interface ListenerServices {
@@ -70,12 +71,14 @@ export async function openListeners(
   });
   /** Opens a listener, which then follows the renewals of its certificates. */
   const open = async (
+    option: "listen" | "http" | "clients" | "probes",
     set: Certificates | undefined,
     listen: (tls: ServerTls | undefined) => Promise<Http1Listener | Http2Listener>,
   ): Promise<HostAndPort> => {
     const listener = await listen(set?.serverTls);
     listeners.push(listener);
     set?.onRenewed(() => listener.reloadTls(set.serverTls));
+    warnOfLoopback(logger, option, options[option] ?? listener.address, listener.address);
     return listener.address;
   };
   const common = {
@@ -89,7 +92,7 @@ export async function openListeners(
   const { listen, http, clients, probes } = options;
   const address =
     listen &&
-    (await open(certificates?.peers, (tls) =>
+    (await open("listen", certificates?.peers, (tls) =>
       listenHttp2({ ...listen, ...common, tls, routes, routesOfGroup }),
     ));
   const forClients = {
@@ -103,14 +106,16 @@ export async function openListeners(
   const forBrowsers =
     files === undefined ? forClients : { ...forClients, fallback: webFileHandler(files, pages, logger) };
   const httpAddress =
-    http && (await open(certificates?.clients, (tls) => listenHttp1({ ...http, ...forBrowsers, tls })));
+    http &&
+    (await open("http", certificates?.clients, (tls) => listenHttp1({ ...http, ...forBrowsers, tls })));
   const clientsAddress =
     clients &&
-    (await open(certificates?.clients, (tls) =>
+    (await open("clients", certificates?.clients, (tls) =>
       listenHttp2({ ...clients, ...forClients, tls, http1: http1OnSharedPort(forClients) }),
     ));
   const forProbes = { ...common, routes: () => {}, fallback: probesOnly(pages, otherProbes) };
-  const probesAddress = probes && (await open(undefined, () => listenHttp1({ ...probes, ...forProbes })));
+  const probesAddress =
+    probes && (await open("probes", undefined, () => listenHttp1({ ...probes, ...forProbes })));
   const maxBytes = maxRequestBytes(transportLimits(options.transportLimits));
   const mounted = new MountedRoutes({
     routes,

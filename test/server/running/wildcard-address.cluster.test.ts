@@ -1,7 +1,8 @@
-// What a node and `doctor` say about a wildcard as a member's address. Nothing here dials one.
+// What a node and `doctor` say about an address that other machines cannot reach, such as a wildcard. Nothing here dials one.
 
+import dns from "node:dns";
 import { create } from "@bufbuild/protobuf";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import { checkGroups } from "../../../src/admin/diagnosis/check-groups.js";
 import type { Finding } from "../../../src/admin/diagnosis/finding.js";
@@ -49,6 +50,25 @@ test("a node warns when it is given a wildcard later", async () => {
   );
   await node.initialize([{ id: 1n, address: "0.0.0.0:7001" }]);
   expect(warningsOf(logger)).toMatchObject([{ address: "0.0.0.0:7001" }]);
+});
+
+test.each([
+  ["db-0", 1],
+  ["LocalHost", 0],
+  ["db-0.localhost", 0],
+  ["127.0.0.1", 0],
+])("a node that listens on %s, which resolves to the loopback, warns %i times", async (host, count) => {
+  const { lookup } = dns;
+  using _hosts = vi.spyOn(dns, "lookup").mockImplementation((_, ...rest) => lookup("127.0.0.1", ...rest));
+  const logger = new RecordingLogger();
+  await startWords(
+    { id: 1n, address: `${host}:0` },
+    { advertise: "127.0.0.1:7001", insecurePeers: true, logger },
+  );
+  const warnings = logger.lines.filter(({ message }) =>
+    /loopback address 127.0.0.1 .* set listen/.test(message),
+  );
+  expect(warnings).toHaveLength(count);
 });
 
 test("a host warns once for all of its groups", async () => {
