@@ -83,6 +83,7 @@ test("what reaches the state of a replicated machine lacks the path, as in earli
 test.each<[string, unknown]>([
   ["an instance of Buffer", Buffer.from("ada")],
   ["an instance of Date", ["ada", new Date(0)]],
+  ["an invalid Date", new Date(Number.NaN)],
   ["an object", Object.create(null)],
   ["a function", () => "ada"],
 ])("an error about a key names %s", async (type, key) => {
