@@ -19,7 +19,7 @@ FROM node:26-trixie-slim
 # The user has a numeric id, so that Kubernetes can verify that it is not root. It owns the volumes.
 RUN groupadd --gid 10001 placement-center \
  && useradd --uid 10001 --gid 10001 --no-create-home --shell /usr/sbin/nologin placement-center \
- && install --directory --owner=10001 --group=10001 --mode=0700 /var/lib/placement-center
+ && install --directory --owner=10001 --group=10001 --mode=0700 /var/lib/placement-center /var/cache/placement-center
 WORKDIR /opt/placement-center
 COPY --from=build /build/package.json ./
 COPY --from=build /build/node_modules node_modules
@@ -35,11 +35,15 @@ RUN chmod 0755 dist/cli/main.js \
 ENV NODE_ENV=production \
     MALLOC_ARENA_MAX=2 \
     NODE_OPTIONS=--max-semi-space-size=16 \
+    NODE_COMPILE_CACHE=/var/cache/placement-center \
     PLACEMENT_DATA=/var/lib/placement-center/data \
     PLACEMENT_LISTEN=0.0.0.0:7001 \
     PLACEMENT_HTTP=0.0.0.0:8001
 
 USER 10001:10001
+# Loading the code fills Node's compile cache, which holds only for the same user and NODE_OPTIONS. A node only needs to read it.
+RUN placement-center start --check-config --cluster-id image --addresses node:7001 --advertise node:7001 --insecure-peers > /dev/null \
+ && node --eval "require('pino')"
 VOLUME /var/lib/placement-center
 EXPOSE 7001 8001
 # With TLS, set HEALTHCHECK_URL to https://127.0.0.1:8001/readyz.

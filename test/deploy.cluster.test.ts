@@ -108,7 +108,7 @@ describe("Docker image", () => {
     const user = only(last, /^USER (\S+)$/gm);
     expect(user).toBe(`${USER}:${USER}`);
     expect(last.indexOf("\nUSER ")).toBeLessThan(last.indexOf("\nENTRYPOINT "));
-    expect(last.indexOf("\nUSER ")).toBeGreaterThan(last.lastIndexOf("\nRUN "));
+    expect(last.indexOf("\nUSER ")).toBeGreaterThan(last.lastIndexOf("\nRUN chmod "));
     expect(last).toContain(`--owner=${USER} --group=${USER}`);
     expect(kubernetes).toContain("runAsNonRoot: true");
     for (const key of ["runAsUser", "runAsGroup", "fsGroup"]) {

@@ -109,7 +109,9 @@ export class LocalContainer {
 
   #launch(command: readonly string[]): TestProcess {
     const args = command.flatMap((word) => PROGRAMS[word] ?? this.local(word));
-    const variables = Object.entries(this.container.env).map(([name, value]) => [name, this.local(value)]);
+    // The compile cache is a folder of the image.
+    const { NODE_COMPILE_CACHE: _, ...given } = this.container.env;
+    const variables = Object.entries(given).map(([name, value]) => [name, this.local(value)]);
     const env = { ...Object.fromEntries(variables), JEPSEN_NAMES: this.surroundings.namesFile };
     const child = new TestProcess(process.execPath, ["--import", FAKE_LOOKUPS, ...args], {
       cwd: PROJECT_ROOT,
