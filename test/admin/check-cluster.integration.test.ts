@@ -126,6 +126,18 @@ function responsesOf(cluster: Cluster): NodeResult[] {
     .map(({ result }) => result);
 }
 
+/** A voter that does not respond still counts if the leader hears from it, or if the leader cannot be asked. */
+function reachOf(cluster: Cluster) {
+  const { nodes, leader } = viewOf(cluster);
+  type Node = (typeof nodes)[number];
+  const followsHidden = ({ up, kind, follows, deposed }: Node): boolean =>
+    leader === undefined && cluster.namedLeader !== 0n && up && kind !== "stranger" && follows && !deposed;
+  const isLeaderHidden = nodes.some(followsHidden);
+  const counts = ({ up, heard }: Node): boolean => up || isLeaderHidden || (leader !== undefined && heard);
+  const votersUp = nodes.filter((node) => node.kind === "voter" && counts(node)).length;
+  return { votersUp, isLeaderHidden, followsHidden };
+}
+
 /**
  * Returns the expected findings, one rule per line: condition, severity and subject. `passing` is a warning that `doctor
  * --wait-ms` waits out.
@@ -135,7 +147,7 @@ function expectedOf(cluster: Cluster): string[] {
   const up = nodes.filter((node) => node.up);
   if (up.length === 0) return nodes.map(({ id }) => `problem reachable h:${id}`);
   const voters = nodes.filter(({ kind }) => kind === "voter");
-  const votersUp = voters.filter((node) => node.up).length;
+  const { votersUp, isLeaderHidden, followsHidden } = reachOf(cluster);
   const needed = Math.floor(voters.length / 2) + 1;
   const clocks = up.map(({ clockMs }) => clockMs);
   const printed: string[] = [];
@@ -154,7 +166,8 @@ function expectedOf(cluster: Cluster): string[] {
     say(isPeer && node.heard && node.fed, `${passing} peer node ${id}`);
     if (!node.up) continue;
     say(!isMember, `warning members node ${id}`);
-    say(isMember && node.moved && node !== leader && !(isPeer && node.heard), `problem address node ${id}`);
+    const isReached = node === leader || (isPeer && node.heard) || followsHidden(node);
+    say(isMember && node.moved && !isReached, `problem address node ${id}`);
     say(isPeer && (node.deposed || !node.follows), `${passing} leader node ${id}`);
     say(node.lag > 1_000n || kind === "learner", `${passing} lag ${name}`);
     say(node.pending > 1_000n, `warning load ${name}`);
@@ -165,7 +178,7 @@ function expectedOf(cluster: Cluster): string[] {
   const origins = new Set(up.map(({ origin }) => origin));
   say(origins.has(7n) && origins.has(8n), "problem identity cluster");
   say(votersUp < needed, "problem quorum cluster");
-  say(votersUp === needed, "warning quorum cluster");
+  say(votersUp === needed || (isLeaderHidden && votersUp > 0), "warning quorum cluster");
   say(votersUp >= needed && voters.length % 2 === 0, "warning members cluster");
   say(votersUp >= needed && voters.length > 7, "warning members cluster");
   const isJoint = voters.some((node) => node.up && (!node.stale || node === informed));
@@ -191,8 +204,8 @@ test("reports exactly the expected findings for any cluster", () => {
       for (const { advice } of complaints) expect(advice).toBeTruthy();
       const voters = cluster.nodes.filter(({ kind }) => kind === "voter");
       const quorum = findings.find(({ check }) => check === "quorum");
-      if (quorum === undefined || voters.length === 0) return;
-      const votersUp = voters.filter(({ up }) => up).length;
+      const { votersUp, isLeaderHidden } = reachOf(cluster);
+      if (quorum === undefined || voters.length === 0 || isLeaderHidden) return;
       const needed = Math.floor(voters.length / 2) + 1;
       const ofOne = votersUp === 1 ? "there is only one voter" : "the only voter does not respond";
       expect(quorum.says).toContain(

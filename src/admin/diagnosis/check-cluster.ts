@@ -79,13 +79,13 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkSuspensions(allResponses),
     ...checkOrigins(responses),
     ...checkBootstrap(responses),
-    ...checkReachability(results, responses, members, hasMajority),
+    ...checkReachability(results, responses, members, presence, hasMajority),
     ...(copies.length > 0
       ? copies
       : checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0)),
     ...checkWildcards(members),
     ...checkMembership(responses, members),
-    ...checkUnlistedVoters(responses, members, hasMajority),
+    ...(presence.isLeaderHidden ? [] : checkUnlistedVoters(responses, members, hasMajority)),
     ...(copies.length > 0 ? [] : checkWaiting(responses, hasMajority)),
     ...checkQuorum(votersOf(membership), presence, stuck, refusalOfVoter(failures, members, presence)),
     ...checkLeader(responses, voters),
@@ -146,6 +146,7 @@ function checkReachability(
   results: readonly NodeResult[],
   responses: readonly NodeResponse[],
   members: readonly Member[],
+  { hidden }: Presence,
   hasMajority: boolean,
 ): Finding[] {
   const responded = new Set(responses.map(({ metrics }) => metrics.id));
@@ -156,12 +157,17 @@ function checkReachability(
     .map((member) => {
       const { id, address } = member;
       const failure = silent.find(({ endpoint }) => endpoint === address);
+      const refusal = failure && remedyForRefusal(failure);
+      if (hidden?.includes(id) && refusal === undefined) {
+        const says = `it cannot be reached from here, but the cluster has a leader: ${failure?.why ?? address}`;
+        return problem("reachable", `node ${id}`, says, remedy("reachMembers"));
+      }
       const says = failure === undefined ? `no response at ${address}` : `no response: ${failure.why}`;
       const advice = isReplaceable ? remedy("startListed", id) : remedy("startNode", id, hasMajority);
       return (
         checkSuccessor(member, responses, hasMajority) ??
         checkOccupant(member, results.filter(hasResponded), members, hasMajority) ??
-        problem("reachable", `node ${id}`, says, (failure && remedyForRefusal(failure)) ?? advice)
+        problem("reachable", `node ${id}`, says, refusal ?? advice)
       );
     });
   const addresses = new Set(members.map(({ address }) => address));

@@ -122,13 +122,20 @@ export function checkBootstrap(responses: readonly NodeResponse[]): Finding[] {
 }
 
 /**
- * A member counts as moved only if the cluster cannot reach it, because this client may see different addresses than the
- * cluster's own network does.
+ * A member counts as moved or silent only if the cluster cannot reach it, because this client may see different addresses than
+ * the cluster's own network does.
  */
 export function presenceOfMembers(results: readonly NodeResult[], members: readonly Member[]): Presence {
   const responses = results.filter(hasResponded);
   const silent = new Set(results.filter((each) => !hasResponded(each)).map(({ endpoint }) => endpoint));
   const leader = leadersAmong(responses)[0]?.metrics;
+  const ids = members.map(({ id }) => id);
+  const responds = (id: bigint): boolean => responses.some(({ metrics }) => metrics.id === id);
+  // A member forgets a leader that it has not heard for an election timeout, and a leader without a majority steps down.
+  const followsHidden = ({ metrics: { id, leaderId } }: NodeResponse): boolean =>
+    ids.includes(id) && leaderId !== 0n && !responds(leaderId);
+  const isLeaderHidden = leader === undefined && responses.some(followsHidden);
+  const hidden = ids.filter((id) => !responds(id) && (isLeaderHidden || hears(leader, id, silent)));
   const moved = new Map<bigint, string>();
   const occupants = new Map<bigint, bigint>();
   for (const member of members) {
@@ -136,6 +143,7 @@ export function presenceOfMembers(results: readonly NodeResult[], members: reado
     const occupant = occupantOf(member, responses);
     if (occupant !== undefined) occupants.set(id, occupant.id);
     const found = responses.find(({ metrics }) => metrics.id === id);
+    if (found === undefined || (isLeaderHidden && followsHidden(found))) continue;
     const isReached =
       leader?.id === id
         ? responses.length === 1 || mayBeReachedAt(address, leader)
@@ -143,10 +151,10 @@ export function presenceOfMembers(results: readonly NodeResult[], members: reado
     // A member's former address may belong to another node by now.
     const isElsewhere =
       silent.has(address) || responses.some((other) => other.endpoint === address && other.metrics.id !== id);
-    if (found !== undefined && isElsewhere && !isReached) moved.set(id, found.endpoint);
+    const actual = found.metrics.addressList?.advertise ?? found.endpoint;
+    if (isElsewhere && !isReached && !isSameAddress(actual, address)) moved.set(id, actual);
   }
-  const ids = members.map(({ id }) => id);
-  const running = ids.filter((id) => responses.some(({ metrics }) => metrics.id === id));
+  const running = ids.filter((id) => responds(id) || hidden.includes(id));
   const absent = ids.filter((id) => !running.includes(id));
   const empty = running.filter((id) =>
     responses.some(({ metrics }) => metrics.id === id && !metrics.membership?.members.length),
@@ -155,12 +163,21 @@ export function presenceOfMembers(results: readonly NodeResult[], members: reado
   return {
     moved,
     running,
+    hidden,
+    isLeaderHidden,
     silent: absent,
     usesAddresses: usesAddresses(responses),
     occupants,
     empty,
     learners,
   };
+}
+
+/** A leader probes a peer that has just failed, but also a slow one. Through a tunnel, nothing tells the two apart. */
+function hears(leader: MetricsResponse | undefined, id: bigint, silent: ReadonlySet<string>): boolean {
+  const peer = leader?.peers.find((each) => each.id === id);
+  const isTunnel = leader?.membership?.members.some((own) => own.id === leader.id && silent.has(own.address));
+  return peer?.recentActive === true && (peer.state !== "Probe" || isTunnel === true);
 }
 
 /** A sole voter leads even if its folder records a wrong address, as after a restore with another node's. Nobody can join it then. */

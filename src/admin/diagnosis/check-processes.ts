@@ -37,7 +37,9 @@ export function presenceOf(processes: readonly ProcessReport[], views: readonly 
   }
   const known = processes.filter(({ id }) => id !== 0n);
   const running = known.flatMap(({ id, metrics }) => (metrics !== undefined || moved.has(id) ? id : []));
-  return { moved, running, silent: known.map(({ id }) => id).filter((id) => !running.includes(id)) };
+  const silent = known.map(({ id }) => id).filter((id) => !running.includes(id));
+  const hidden = silent.filter((id) => known.some(({ metrics }) => metrics?.oneWayPeers.includes(id)));
+  return { moved, running, silent, hidden };
 }
 
 export function checkProcesses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
@@ -67,12 +69,10 @@ export function checkProcesses(processes: readonly ProcessReport[], views: reado
       const members = views.filter((view) => allVoters(view).includes(id)).length;
       const effect = `; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`;
       const says = `no response: ${why}${members === 0 ? "" : effect}`;
-      return problem(
-        "reachable",
-        `node ${id}`,
-        says,
-        remedyForRefusal({ why }) ?? remedy("startNode", id, !isStuck && views.every(hasMajority)),
-      );
+      const advice = presence.hidden?.includes(id)
+        ? remedy("reachMembers")
+        : remedy("startNode", id, !isStuck && views.every(hasMajority));
+      return problem("reachable", `node ${id}`, says, remedyForRefusal({ why }) ?? advice);
     });
   const moved = processes.flatMap((process) => {
     const { id, address } = process;

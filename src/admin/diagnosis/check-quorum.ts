@@ -46,6 +46,10 @@ export function checkQuorum(
           refusal ?? remedyForSilent(voters, presence) ?? (spare > 0 ? remedy("repairVoters") : otherwise),
         ),
   ];
+  if (presence.isLeaderHidden) {
+    const says = "whether the next failure stops all writes cannot be checked from here";
+    findings[0] = warning("quorum", CLUSTER, says, remedy("reachMembers"));
+  }
   // The number of voters is about to change.
   if (isJoint) return findings;
   if (total > 1 && total % 2 === 0) {

@@ -8,6 +8,10 @@ export interface Presence {
   /** All nodes that do not respond. `recover` must be told about each, even if the affected groups do not name it. */
   readonly silent: readonly bigint[];
   readonly running: readonly bigint[];
+  /** The members that do not respond here, but that the cluster may reach. */
+  readonly hidden?: readonly bigint[];
+  /** True if the leader is one of them. Only it knows which of the others run. */
+  readonly isLeaderHidden?: boolean;
   /** The new addresses of running nodes that their peers look for elsewhere. */
   readonly moved: ReadonlyMap<bigint, string>;
   /** True if the nodes run with `addresses`. */
@@ -26,7 +30,8 @@ export function isMajorityInPlace(voters: Voters, { running, moved }: Presence):
 }
 
 export function remedyForMajority(presence: Presence): Remedy {
-  const { silent, running, moved, usesAddresses } = presence;
+  const { silent, running, moved, usesAddresses, hidden = [] } = presence;
+  if (hidden.length > 0) return remedy("reachMembers");
   const members = [...moved].map(([id, address]) => `${id}=${address}`).join();
   if (silent.length === 0) return remedy("allMoved", sortedIds(running), members);
   if (usesAddresses) return remedyWithAddresses(presence, members);

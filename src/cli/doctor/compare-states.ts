@@ -72,7 +72,8 @@ export async function checkWithComparison(
       } catch (error) {
         const says = `the states were not compared now: ${failureOf(error, endpoint, false, () => false).message}`;
         const subject = group === undefined ? "cluster" : `group ${group}`;
-        failures.push(warning("agreement", subject, says, remedy("compareLonger")));
+        const advice = remedy(dialer.neverSent(error) ? "reachMembers" : "compareLonger");
+        failures.push(warning("agreement", subject, says, advice));
       }
     }),
   );

@@ -51,6 +51,14 @@ export const RUNNING_REMEDIES = {
       option`if this persists, name its address in --endpoints, or run this where it can be reached`,
     ],
   },
+  reachMembers: {
+    when: "members cannot be reached from here at their own addresses, as through a tunnel",
+    see: "operate/network.md#through-a-tunnel",
+    options: () => [
+      option`this needs the members' own addresses: run it where they can be reached, and not through a tunnel`,
+      option`if you already do, a node may have just stopped: ${CHECK_AGAIN}`,
+    ],
+  },
   awaitElection: {
     when: "a group has no leader",
     options: () => [

@@ -5,7 +5,7 @@ import { describe, expect, test } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
 import { AddressListSchema } from "../../../src/gen/service_pb.js";
-import { at, HEALTHY, members, response, silent } from "./responses.js";
+import { at, type Facts, HEALTHY, members, response, silent } from "./responses.js";
 
 describe("the advice fits the cause", () => {
   const failed = (id: bigint, reason: string, why = "it failed"): NodeResult => ({
@@ -37,6 +37,68 @@ describe("the advice fits the cause", () => {
     ],
   ])("when %s", (_, results, expected) => {
     expect(checkCluster(results).flatMap(({ remedy }) => remedy?.name ?? [])).toEqual(expected);
+  });
+
+  const tunnel = (id: bigint, facts: Facts = {}): NodeResult[] => [
+    at("tunnel:1", response(id, facts)),
+    ...[1n, 2n, 3n].map(silent),
+  ];
+  const peers = (third: { readonly recentActive?: boolean; readonly state?: string } = {}) => [
+    { id: 2n, state: "Replicate", recentActive: true },
+    { id: 3n, state: "Replicate", recentActive: true, ...third },
+  ];
+  const listing = (advertise: string) => create(AddressListSchema, { addresses: [advertise], advertise });
+  const hidden = [
+    "node 1 reachMembers",
+    "node 3 reachMembers",
+    "cluster reachMembers",
+    "cluster reachLeader",
+  ];
+
+  test.each<[string, readonly NodeResult[], readonly string[]]>([
+    [
+      "a tunnel ends at the leader",
+      tunnel(1n, { peers: peers() }),
+      ["node 2 reachMembers", "node 3 reachMembers"],
+    ],
+    ["a tunnel ends at a follower", tunnel(2n), hidden],
+    ["a tunnel ends at a slow follower", tunnel(2n, { slowWriteMs: 900 }), [...hidden, "node 2 fasterDisk"]],
+    ["a tunnel ends at a follower that lists no other", tunnel(2n, { addressList: listing("h:2") }), hidden],
+    [
+      "tunnels end at both followers",
+      [at("tunnel:3", response(3n)), ...tunnel(2n)],
+      ["node 1 reachMembers", "cluster reachMembers", "cluster reachLeader"],
+    ],
+    [
+      "a tunnel ends at a leader that has lost a follower",
+      tunnel(1n, { peers: peers({ recentActive: false }) }),
+      ["node 2 reachMembers", "node 3 startNode", "cluster startVoters", "node 3 checkNetwork"],
+    ],
+    [
+      "a tunnel ends at the only survivor",
+      tunnel(2n, { leaderId: 0n, addressList: listing("h:2") }),
+      [
+        ...["node 1 startNode", "node 3 startNode", "node 1 unlistedVoter", "node 3 unlistedVoter"],
+        ...["cluster lostListedQuorum", "cluster awaitElection"],
+      ],
+    ],
+    [
+      "a follower has just stopped",
+      [response(1n, { peers: peers({ state: "Probe" }) }), response(2n), silent(3n)],
+      ["node 3 startNode", "cluster startVoters"],
+    ],
+  ])("it gives up no member that may run when %s", (_, results, expected) => {
+    const findings = checkCluster(results);
+    expect(findings.flatMap(({ subject, remedy }) => (remedy ? `${subject} ${remedy.name}` : []))).toEqual(
+      expected,
+    );
+    expect(findings.map(({ severity }) => severity)).toContain("problem");
+  });
+
+  test("when a tunnel ends at a moved node, it names the address that the node advertises", () => {
+    const moved = at("tunnel:3", response(3n, { leaderId: 0n, addressList: listing("new:3") }));
+    const address = checkCluster([moved, ...tunnel(2n)]).filter(({ check }) => check === "address");
+    expect(address).toMatchObject([{ advice: expect.stringContaining("member update 3 new:3") }]);
   });
 
   test("when two copies of a sole voter run, it saves both before it stops one", () => {

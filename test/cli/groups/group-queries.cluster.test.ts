@@ -70,6 +70,19 @@ test("doctor asks the peers that its endpoint hears but cannot reach", async () 
   expect(lines.join("\n")).toMatch(/all 3 nodes respond.*node 1: it hears from node 2, but cannot reach it/s);
 });
 
+test("doctor gives up no peer that its endpoint hears, although neither can reach it", async () => {
+  const own = { ...processOf(1n), metrics: { ...processOf(1n).metrics, oneWayPeers: [2n] } };
+  const report = { id: 1n, processId: 1n, state: GroupState.RUNNING, leaderId: 2n, voters: [1n, 2n] };
+  hosts({
+    "h:1": {
+      processes: () => ({ id: 1n, processes: [own, { id: 2n, address: "h:2", problem: "timeout" }] }),
+      groups: () => ({ groups: [report] }),
+    },
+  });
+  const { status, lines } = await runInProcess("doctor", "-e", "h:1");
+  expect([status, lines.join("\n")]).toEqual([1, expect.not.stringMatching(/recover|start node/)]);
+});
+
 test("reads all pages and requests no group twice", async () => {
   const asked = hosts({ "h:1": {} });
   const { said } = await jsonOf("status", "-e", "h:1");
