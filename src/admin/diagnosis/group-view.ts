@@ -17,6 +17,8 @@ export interface HostFacts {
   readonly groups: readonly GroupReport[];
   /** Undefined if the processes run an older version. */
   readonly directory?: ProcessDirectory | undefined;
+  /** Where each process has responded that was asked directly. */
+  readonly endpoints?: ReadonlyMap<bigint, string>;
 }
 
 /** A group as seen by those of its members that respond. */

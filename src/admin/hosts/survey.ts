@@ -110,6 +110,7 @@ export async function surveyHosts(
     processes: [...unreachable, ...known],
     groups: groups.filter(({ id }) => !deleted.has(id)),
     directory,
+    endpoints: new Map([best, ...others].map(({ response, endpoint }) => [response.id, endpoint])),
   };
 }
 

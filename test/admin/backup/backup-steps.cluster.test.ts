@@ -13,7 +13,7 @@ import {
 } from "node:fs";
 import fileSystem from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { fromBinary } from "@bufbuild/protobuf";
+import { create, fromBinary } from "@bufbuild/protobuf";
 import { describe, expect, test, vi } from "vitest";
 import { BackupError } from "../../../src/admin/backup/backup-error.js";
 import {
@@ -23,11 +23,15 @@ import {
   saveBackup,
 } from "../../../src/admin/backup/backups.js";
 import type { BackupProgress } from "../../../src/admin/backup/state-format.js";
+import { PlacementError } from "../../../src/client/error.js";
+import { PlacementClient } from "../../../src/client/store/client.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
+import { MetricsResponseSchema } from "../../../src/gen/service_pb.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
+import { members } from "../../cli/doctor/responses.js";
 import { replace, systemError } from "../../cli/surroundings.js";
 import { snapshotBytes } from "../../store/kv/support.js";
 import { addDesktopFiles } from "../../support/desktop-files.js";
@@ -178,6 +182,36 @@ describe("saving a backup", () => {
     const { served, file } = await setUp();
     const saved = saveBackup(fakeClient(served, store).client, file, saveOptions());
     await expect(saved).rejects.toMatchObject({ reason });
+  });
+
+  const follower = { id: 2n, clusterId: "c", linearizableDownloads: true };
+  test.each<[string, Readonly<Record<string, Partial<typeof follower>>>, string | undefined, string?]>([
+    ["the leader responds", { [LEADER]: { id: 1n }, "t:2": {} }, LEADER],
+    ["the leader cannot be reached", { "t:1": { clusterId: "other" }, "t:2": {} }, "t:2"],
+    [
+      "the leader's address leads to another cluster",
+      { [LEADER]: { id: 1n, clusterId: "other" }, "t:2": {} },
+      "t:2",
+    ],
+    ["only another cluster responds", { [LEADER]: { id: 1n, clusterId: "other" } }, undefined],
+    ["the other node is no member", { "t:2": { id: 9n } }, undefined],
+    ["the other node may be stale", { "t:2": { linearizableDownloads: false } }, undefined],
+    ["the leader has died", { "t:2": {} }, undefined, "h:2"],
+  ])("uses only a current member if %s", async (_, nodes, source, laterLeader = LEADER) => {
+    const { served, file } = await setUp();
+    const { client } = fakeClient(served, { address: laterLeader });
+    vi.spyOn(client, "leader").mockResolvedValueOnce({ id: 1n, address: LEADER, term: TERM });
+    const download = vi.spyOn(client, "downloadSnapshot");
+    const through = Object.assign(new PlacementClient({ endpoints: ["t:1", "t:2", LEADER] }), client, {
+      members: async () => ({ clusterId: "c", members: members([1n, 2n]), index: 1n, joint: false }),
+      metrics: async (endpoint: string) => {
+        if (endpoint in nodes) return create(MetricsResponseSchema, { ...follower, ...nodes[endpoint] });
+        throw new PlacementError("refused", "unreachable", "notApplied", endpoint, undefined);
+      },
+    });
+    const saved = await saveBackup(through, file, saveOptions()).catch(() => undefined);
+    expect(saved?.endpoint).toBe(source);
+    expect(download.mock.calls).toMatchObject(source === undefined ? [] : [[source, { linearizable: true }]]);
   });
 
   test("accepts a newer revision, and does not reuse a leftover partial file", async () => {

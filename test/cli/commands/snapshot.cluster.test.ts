@@ -52,7 +52,8 @@ test("each step from save to restore reports the backup's contents and its progr
       service(KvService, { range: () => ({ revision: 3n }) });
       service(RaftAdminService, { downloadSnapshot });
       service(RaftMetricsService, {
-        metrics: () => ({}),
+        metrics: () => ({ id: 2n }),
+        members: () => ({ membership: { members: [{ id: 2n, address: "h:2" }] } }),
         leader: () => ({ leaderId: 2n, leaderAddress: "h:2" }),
       });
     }),

@@ -5,12 +5,14 @@ import { parseEndpoints } from "../../../client/endpoints.js";
 import { PlacementClient } from "../../../client/store/client.js";
 import { RaftHostService } from "../../../gen/service_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
+import { adviceOf, remedy } from "../../../raft/remedies/remedy.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { deletedGroups } from "../../../server/host/directory/entries.js";
 import { delay } from "../../../util/delay.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { systemClock } from "../../../util/system-clock.js";
 import { problemOf } from "../../hosts/survey.js";
+import { tunnelsOf } from "../../hosts/tunnels.js";
 import { BackupError, usage } from "../backup-error.js";
 import { DEFAULT_DEADLINE_MS, type SaveBackupOptions, saveBackup } from "../backups.js";
 import { type ClusterAccess, surveyCluster, withConnections } from "./cluster-access.js";
@@ -36,11 +38,13 @@ function groupSource(
   const endpoints = endpoint === undefined ? parseEndpoints(cluster.endpoints) : [endpoint];
   const { deadlineMs = DEFAULT_DEADLINE_MS } = cluster;
   const addresses = new Map<NodeId, string>();
+  let tunnels: ReadonlyMap<NodeId, string> | undefined;
 
   const listNow = async (): Promise<GroupListing> => {
     const { clusterId, survey } = await surveyCluster(shared, endpoints, "all", deadlineMs);
     const responding = survey.processes.filter(({ metrics }) => metrics !== undefined);
-    for (const { id, address } of responding) addresses.set(id, address);
+    tunnels = await tunnelsOf(shared, survey, deadlineMs);
+    for (const { id, address } of responding) addresses.set(id, tunnels?.get(id) ?? address);
     const deleted = deletedGroups(survey.directory?.deletions);
     if (endpoint === undefined) {
       const unreachable = survey.processes.flatMap(({ id, metrics }) =>
@@ -48,7 +52,7 @@ function groupSource(
       );
       return { clusterId, replicas: survey.groups, deleted, unreachable };
     }
-    const only = responding.find(({ address }) => isSameAddress(address, endpoint));
+    const only = responding.find(({ id }) => isSameAddress(addresses.get(id), endpoint));
     if (only === undefined) throw usage(`no node has the address ${endpoint} in its groups`);
     const replicas = survey.groups.filter(({ processId }) => processId === only.id);
     return { clusterId, replicas, deleted, unreachable: [] };
@@ -64,14 +68,18 @@ function groupSource(
   };
 
   const save: GroupSource["save"] = async (group, replicas, file) => {
-    const members = replicas.flatMap(({ processId }) => addresses.get(processId) ?? []);
-    if (members.length === 0) throw new BackupError("unreachable", "no node with a replica responds");
+    const members = replicas.flatMap(({ processId }) => (tunnels ?? addresses).get(processId) ?? []);
+    const advice = tunnels === undefined ? "" : ` here: ${adviceOf(remedy("reachMembers"))}`;
+    if (members.length === 0)
+      throw new BackupError("unreachable", `no node with a replica responds${advice}`);
     // Closing the client must not close the shared connections.
     const dialer = { ...shared, close: async () => {} };
     const client = new PlacementClient({ endpoints: members, group, deadlineMs, dialer });
     try {
       if (endpoint === undefined) await awaitLeader(client, deadlineMs, signal);
-      await saveBackup(client, file, { endpoint, signal });
+      // Each group would otherwise wait for its leader's address until the deadline.
+      const source = tunnels === undefined ? endpoint : members[0];
+      await saveBackup(client, file, { endpoint: source, allowStale: endpoint !== undefined, signal });
     } finally {
       await client.close();
     }
