@@ -12,6 +12,7 @@ import {
 import { PlacementError } from "../client/error.js";
 import type { ClusterMembers, PlacementClient } from "../client/store/client.js";
 import type { MetricsResponse } from "../gen/service_pb.js";
+import { adviceOf, remedy } from "../raft/remedies/remedy.js";
 import { partlyDone } from "./client-session.js";
 import { CommandError, ExitStatus, usage } from "./exit-status.js";
 
@@ -22,6 +23,8 @@ export type MembershipClient = Pick<
 >;
 
 const RESPONSE_DEADLINE_MS = 2_000;
+/** Followers forget a dead leader long before this many calls to it have timed out. */
+const MAX_MISSES = 5;
 
 /**
  * Runs a replacement, and resolves with the new membership.
@@ -72,13 +75,19 @@ async function requireLeader(
   endpoints: readonly string[],
 ): ReturnType<MemberAdmin["leader"]> {
   let failure: PlacementError | undefined;
+  let misses = 0;
   const leader = await findLeader(async () => {
     const { responses, failures } = await metricsOf(client, endpoints);
     failure = responses.length === 0 ? failures[0] : undefined;
     const refusals = failures.filter(({ reason }) => REFUSALS.has(reason));
     if (failure !== undefined && refusals.length === endpoints.length) throw failure;
     if (newestLeader(responses) !== undefined) return responses;
-    return (await metricsOf(client, leaderAddresses(responses))).responses;
+    const named = leaderAddresses(responses);
+    const { responses: leaders } = await metricsOf(client, named);
+    misses = named.length > 0 && leaders.length === 0 ? misses + 1 : 0;
+    if (misses < MAX_MISSES) return leaders;
+    const problem = `the leader at ${named.join(", ")} cannot be reached from here: ${adviceOf(remedy("reachMembers"))}`;
+    throw new PlacementError(problem, "noLeader", "notApplied", undefined, undefined);
   });
   if (leader !== undefined) return leader;
   const message = `no leader was found through ${endpoints.join(", ")}`;

@@ -11,7 +11,7 @@ import { nodesNamed } from "../raft/remedies/nodes-named.js";
 import { remedy } from "../raft/remedies/remedy.js";
 import type { ClientOptions } from "./arguments.js";
 import { describeFailure, withDialer } from "./client-session.js";
-import { noResponse } from "./doctor/no-response.js";
+import { noResponse, outOfReach } from "./doctor/no-response.js";
 import { queryNodes } from "./doctor/query-nodes.js";
 import { CommandError, ExitStatus, usage } from "./exit-status.js";
 import { queryGroup } from "./groups/query-group.js";
@@ -68,7 +68,7 @@ export function rebuildState(
       if (member === undefined)
         throw new CommandError(
           ExitStatus.failed,
-          `node ${id} is no member, does not respond, or does not compare its state`,
+          `node ${id} is no member, does not respond here at its own address, or does not compare its state`,
         );
       const { rebuilt, comparison } = await createClient(RaftAdminService, dial(member)).rebuildState(
         { force: options.force === true },
@@ -98,6 +98,8 @@ async function withGroup(
   const id = scope.kind === "group" ? scope.id : 0n;
   const replicas = scope.kind === "group" ? await queryGroup(options, id) : undefined;
   if (replicas !== undefined && "failures" in replicas) throw noResponse(replicas.failures, options);
+  if (replicas?.every((replica) => "problem" in replica && replica.state === undefined))
+    throw outOfReach(ExitStatus.unavailable, "no replica can be reached from here");
   const { leader, others } = await findMembers(
     { ...options, endpoints: replicas?.map(({ endpoint }) => endpoint) ?? options.endpoints },
     id,
@@ -139,6 +141,8 @@ async function findMembers(options: ClientOptions, group: bigint): Promise<Omit<
       "noLeader",
     );
   const [leader] = leadersAmong(responses);
+  if (leader === undefined && responses.some(({ metrics }) => metrics.leaderId !== 0n))
+    throw outOfReach(ExitStatus.unavailable, "the leader cannot be reached from here", "noLeader");
   if (leader === undefined)
     throw new CommandError(
       ExitStatus.unavailable,
@@ -170,7 +174,9 @@ function describeDiff(
       `${majority.length > 0 ? "different" : `different at index ${index}, without a majority`}: ${nodesNamed(differing)}`,
     );
   if (uncompared.length > 0)
-    lines.push(`not compared: ${nodesNamed(uncompared)} (down, lagging, or another version)`);
+    lines.push(
+      `not compared: ${nodesNamed(uncompared)} (down, lagging, another version, or not reachable from here at the members' own addresses)`,
+    );
   for (const { key, values } of differences) {
     lines.push("", key);
     for (const { nodes, value } of values) lines.push(`  ${nodesNamed(nodes)}: ${value ?? "(missing)"}`);

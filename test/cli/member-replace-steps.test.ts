@@ -320,6 +320,12 @@ describe("leader discovery", () => {
     await expect(replace(group, addressOf(4n))).rejects.toThrow("no leader was found through h:1, h:2");
   });
 
+  test("says that it needs the address of a leader that only its followers reach", async () => {
+    const group = new Group(3n, [3n]);
+    await expect(replace(group, addressOf(4n))).rejects.toThrow(/at h:3 .*needs the members' own addresses/);
+    expect(group.steps).toEqual([]);
+  });
+
   test.each([1n, 2n])("ignores node %d as a stale leader", async (deposedId) => {
     const group = new Group(3n - deposedId);
     await group.addLearner(4n, addressOf(4n));

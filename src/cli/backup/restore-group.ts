@@ -7,6 +7,7 @@ import {
 import type { GroupId } from "../../raft/core/types.js";
 import type { ClientOptions } from "../arguments.js";
 import { usage } from "../exit-status.js";
+import { requireOwnAddresses } from "../groups/query-host.js";
 import { announce, scopeOf } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
@@ -23,11 +24,13 @@ export async function restoreGroup(
   output: Output,
 ): Promise<void> {
   const { fromGroup, replicas, restoredBefore, dryRun, waitMs, json = false } = options;
-  if ((await scopeOf({ ...options, allGroups: true })).kind === "only") {
+  const scope = await scopeOf({ ...options, allGroups: true });
+  if (scope.kind !== "all") {
     const problem =
       "these nodes have a single group, which can only be restored into a new cluster: see snapshot restore";
     throw usage(problem);
   }
+  if (dryRun !== true) await requireOwnAddresses(scope.host, options);
   announce({ kind: "group", id }, options, output);
   const stop = listenForStop();
   const plan = await runBackupTask((progress) =>

@@ -18,7 +18,7 @@ import type { RestoreGroupOptions } from "../backup/restore-group.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import { waitOption } from "../groups/host-operation.js";
-import { queryHost } from "../groups/query-host.js";
+import { queryHost, requireOwnAddresses } from "../groups/query-host.js";
 import { announce, scopeOf } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
 
@@ -91,6 +91,7 @@ async function deleteGroup(group: GroupId, options: DeleteOptions, output: Outpu
     const problem = `nothing was deleted without --confirm and the id of this cluster; the group is on ${where}`;
     throw new CommandError(ExitStatus.usage, `${problem}: ${adviceOf(fix)}`, "usage", fix);
   }
+  await requireOwnAddresses(host, options);
   const pending = await callDelete(process, group, options);
   const later = `, except on ${nodesNamed(pending)}: a node that is down or runs an older version deletes its replica once it is back or upgraded`;
   output.line(

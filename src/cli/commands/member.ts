@@ -15,6 +15,8 @@ import {
   parseNodeId,
   parseNodeName,
 } from "../arguments.js";
+import { outOfReach } from "../doctor/no-response.js";
+import { CommandError } from "../exit-status.js";
 import { changeMembers, changeProcesses, printMembers, scopeOfNewcomer } from "../groups/change-members.js";
 import { dryRunOption, type OperationOptions, waitOption } from "../groups/host-operation.js";
 import { listMembers } from "../groups/list-members.js";
@@ -201,12 +203,19 @@ function addCommandsForAll(command: Command, output: Output): void {
     )
     .addOption(allGroupsOption())
     .argument("<id=host:port...>", "the voters: each node's --id and --advertise")
-    .action(async (words: readonly string[], options: OperationOptions) => {
+    .action(async (words: readonly string[], options: OperationOptions, init: Command) => {
       const voters = words.map((word) => parseMember(word));
       const members = toMembers(voters, false);
       const endpoints = members.map(({ address }) => address);
       const listed = { ...options, endpoints };
-      await changeMembers(await scopeOf(listed, "group0"), listed, output, {
+      const scope = await scopeOf(listed, "group0").catch((error: unknown) => {
+        const given = init.getOptionValueSource("endpoints") === "default" ? endpoints : options.endpoints;
+        const isTunnel = given.every((endpoint) => !endpoints.includes(endpoint));
+        if (!isTunnel || !(error instanceof CommandError) || error.remedy?.name !== "nameEndpoints")
+          throw error;
+        throw outOfReach(error.exitStatus, `no node responds at ${endpoints.join(", ")}`, error.reason);
+      });
+      await changeMembers(scope, listed, output, {
         operation: { type: "init", members },
         inGroup: (client) => client.initialize(endpoints[0] ?? "", members),
       });

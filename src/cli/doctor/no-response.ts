@@ -1,7 +1,8 @@
-// Builds the error for a command that no node has served, because the nodes deny access or are down.
+// Builds the error for a command that no node has served, because the nodes deny access, are down, or are out of reach.
 
 import { REFUSALS, remedyForEndpoints } from "../../admin/diagnosis/endpoint-remedy.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
+import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
@@ -22,4 +23,9 @@ export function noResponse(
     undefined,
     remedyForEndpoints(...failures),
   );
+}
+
+export function outOfReach(exitStatus: ExitStatus, problem: string, reason?: string): CommandError {
+  const fix = remedy("reachMembers");
+  return new CommandError(exitStatus, `${problem}: ${adviceOf(fix)}`, reason, fix);
 }

@@ -8,6 +8,7 @@ import { withDialer } from "../client-session.js";
 import { noResponse } from "../doctor/no-response.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import type { Output } from "../output.js";
+import { requireOwnAddresses } from "./query-host.js";
 import { announce, findScope } from "./scope.js";
 
 export interface BalancedNode {
@@ -34,6 +35,7 @@ export async function balanceLeaders(
   }
   announce(scope, options, output);
   const { host } = scope;
+  await requireOwnAddresses(host, options);
   return withDialer(options, (dialer) =>
     Promise.all(
       host.processes.map(async ({ id, address: endpoint, metrics, problem }) => {

@@ -46,7 +46,7 @@ export async function changeMembers(
   else if (needsOneGroup === true) throw usage("--force and --learners apply to one group: add --group");
   announce(scope, options, output);
   if (scope.kind === "all")
-    return operate(operation, options, output, {
+    return operate(scope, operation, options, output, {
       fields: () => membersOfGroup0(scope, operation, options),
       isOneLine: scope.isSingle === true,
     });
@@ -139,7 +139,7 @@ export async function changeProcesses(
     );
   }
   announce(scope, options, output);
-  await operate(operation, options, output);
+  await operate(scope, operation, options, output);
 }
 
 /** Returns the scope of `member add`. A process that returns to the cluster cannot return to group 0, so it only becomes active. */

@@ -2,6 +2,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import { Option } from "commander";
+import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { groupsNamed } from "../../admin/diagnosis/group-view.js";
@@ -25,8 +26,8 @@ import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
 import { progressOn } from "../progress.js";
-import { queryHost } from "./query-host.js";
-import type { ScopeOptions } from "./scope.js";
+import { queryHost, requireOwnAddresses, survey } from "./query-host.js";
+import type { Scope, ScopeOptions } from "./scope.js";
 
 export interface OperationOptions extends ScopeOptions {
   readonly dryRun?: boolean;
@@ -72,12 +73,16 @@ export interface SingleGroupJson {
 
 /** @throws CommandError unless every group was changed */
 export async function operate(
+  scope: Scope,
   operation: HostOperation<bigint>,
   options: OperationOptions,
   output: Output,
   compatible?: SingleGroupJson,
 ): Promise<void> {
   const { json = false, dryRun = false } = options;
+  const host = scope.host ?? (await survey(options, { id: 0n }));
+  if ("processes" in host && callsOwnAddresses(operation, host, dryRun))
+    await requireOwnAddresses(host, options);
   const result = await run(operation, options, (plan) => {
     if (json && !dryRun && compatible?.isOneLine === true) return;
     for (const line of json ? planAsJson(plan) : planAsText(plan)) output.line(line);
@@ -93,6 +98,19 @@ export async function operate(
   output.line(json ? toJsonLine({ ...more, changed, remaining }) : summary.join("; "));
   if (isDone) return;
   throw failure(`${countOf(remaining, "group")} not changed`, remedy("diagnose"));
+}
+
+function callsOwnAddresses(
+  operation: HostOperation<bigint>,
+  { processes }: HostSurvey,
+  dryRun: boolean,
+): boolean {
+  // New nodes only guess their addresses, and a sole node that has moved still reports its former one.
+  if (operation.type === "init" || (operation.type === "update" && processes.length === 1)) return false;
+  const listed = operation.type === "set" ? operation.members : [];
+  return (
+    !dryRun || "address" in operation || listed.some(({ id }) => processes.every((known) => known.id !== id))
+  );
 }
 
 /** Returns the error of a command that has failed, with its remedy in words and as data. */

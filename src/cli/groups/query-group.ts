@@ -4,6 +4,7 @@ import { hasResponded, type NodeFailure } from "../../admin/diagnosis/node-resul
 import type { NoHost } from "../../admin/hosts/survey.js";
 import { GroupState } from "../../gen/service_pb.js";
 import type { GroupId } from "../../raft/core/types.js";
+import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import type { NodeResponse } from "../doctor/node-table.js";
 import { queryNodes } from "../doctor/query-nodes.js";
@@ -35,7 +36,9 @@ export async function queryGroup(
       const asked = running.has(nodeId) ? results.find((result) => result.endpoint === endpoint) : undefined;
       if (asked !== undefined && hasResponded(asked)) return { endpoint, metrics: asked.metrics };
       const common = { endpoint, id: nodeId };
-      if (asked !== undefined) return { ...common, problem: asked.why };
+      // The survey has just reached this process through its peers.
+      const advice = asked?.reason === "connectionLost" ? `: ${adviceOf(remedy("reachMembers"))}` : "";
+      if (asked !== undefined) return { ...common, problem: asked.why + advice };
       if (metrics === undefined) return { ...common, problem };
       const report = groups.find(({ processId }) => processId === nodeId);
       if (report === undefined) {

@@ -5,11 +5,12 @@ import { REFUSALS } from "../../admin/diagnosis/endpoint-remedy.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
 import { HostOperationError } from "../../admin/hosts/operation.js";
 import { type GroupSelection, type NoHost, surveyHosts } from "../../admin/hosts/survey.js";
+import { tunnelsOf } from "../../admin/hosts/tunnels.js";
 import { failureOf } from "../../client/error.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
-import { noResponse } from "../doctor/no-response.js";
+import { noResponse, outOfReach } from "../doctor/no-response.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 /** The queried process waits less than two seconds for its peers. */
@@ -53,6 +54,12 @@ function surveyOnce(
     });
     return { ...host, failures };
   });
+}
+
+/** For commands that call each process. @throws CommandError if none can be reached at its own address */
+export async function requireOwnAddresses(host: HostSurvey, options: ClientOptions): Promise<void> {
+  const tunnels = await withDialer(options, (dialer) => tunnelsOf(dialer, host, QUERY_DEADLINE_MS));
+  if (tunnels !== undefined) throw outOfReach(ExitStatus.failed, "nothing was changed", "unreachable");
 }
 
 /** Whether an endpoint has responded that it is no multi-group process. */

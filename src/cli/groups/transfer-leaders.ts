@@ -17,7 +17,7 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";
 import { progressOn } from "../progress.js";
 import { failure, type OperationOptions, reportProblems } from "./host-operation.js";
-import { queryHost } from "./query-host.js";
+import { queryHost, requireOwnAddresses } from "./query-host.js";
 
 export interface TransferOptions extends OperationOptions {
   /** Limits the transfers to the groups that this node leads. */
@@ -49,6 +49,7 @@ export async function transferLeaders(
     throw new CommandError(ExitStatus.failed, `node ${to} is not a voter in any group, and cannot lead`);
   const steps = state.groups.flatMap((group) => stepOf(group, from, to) ?? []);
   const transfers = steps.filter((step) => "leader" in step);
+  if (!dryRun && transfers.length > 0) await requireOwnAddresses(host, options);
   const target = to === undefined ? "another voter" : `node ${to}`;
   for (const [leader, same] of groupBy(transfers, (transfer) => transfer.leader)) {
     const groups = same.map(({ group }) => group);

@@ -4,7 +4,7 @@ import { EventEmitter, once } from "node:events";
 import { copyFileSync, existsSync, mkdirSync, readdirSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { createClient } from "@connectrpc/connect";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import {
   planClusterBackup,
   restoreClusterBackup,
@@ -15,9 +15,11 @@ import { withGroupSource } from "../../../src/admin/backup/cluster/group-source.
 import { placeRestored } from "../../../src/admin/backup/cluster/place-restored.js";
 import { type GroupSource, saveGroups } from "../../../src/admin/backup/cluster/save-groups.js";
 import { GroupState, RaftHostService } from "../../../src/gen/service_pb.js";
+import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../../server/running/shards.js";
 import { addressesFor, transportTo } from "../../server/services/nodes.js";
+import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
 async function startCluster(count: number): Promise<Process[]> {
@@ -103,6 +105,48 @@ test("the CLI saves groups from several processes and restores them on new ones"
   expect(await snapshot("verify", backup)).toMatch(/^1: .*group-2.backup/);
   writeFileSync(join(backup, "manifest.json"), "null");
   expect(await snapshot("status", backup)).toMatch(/^1: .*manifest.json is invalid/);
+});
+
+test("through a tunnel, the groups of its node are saved, and other commands say what they need", async () => {
+  const { dial } = ConnectDialer.prototype;
+  const dialled = vi.spyOn(ConnectDialer.prototype, "dial");
+  onTestFinished(() => dialled.mockRestore());
+  const processes = await startCluster(2);
+  await Promise.all([create(processes, 1, ["one"]), create(processes.slice(1), 2, ["two"])]);
+  const [near = "", far = ""] = processes.map(({ at }) => at.address);
+  const ofNodes = new Set(dialled.mock.contexts);
+  const [closed] = await freePorts(1);
+  dialled.mockImplementation(function (this: ConnectDialer, address) {
+    const fromOutside = address === "tunnel:1" ? near : `127.0.0.1:${closed}`;
+    return dial.call(this, ofNodes.has(this) ? address : fromOutside);
+  });
+  const backup = join(temporaryFolder(), "backup");
+  const needs = /needs the members' own addresses/;
+  for (const [command, status, says] of [
+    [`snapshot save ${backup}`, 1, /1 of the groups could not be saved \(group 2: .*own addresses/],
+    [`snapshot save ${backup} --except 2`, 0, /1 group, \d+ bytes/],
+    [`snapshot save ${backup}-from --from tunnel:1`, 0, /1 group, \d+ bytes/],
+    ["status --group 1", 0, needs],
+    ["member rebalance --dry-run", 0, /0 groups changed/],
+    ["doctor --group 1", 0, /^healthy/m],
+    ["state diff --group 2", 4, needs],
+    ["member rebalance", 1, needs],
+    ["member rebuild 2 --group 1", 1, needs],
+    ["member set 1 2 3=new:3 --dry-run", 1, needs],
+    [`member update 2 ${far}`, 1, needs],
+    [`member init 1=${near} --deadline-ms 100`, 4, needs],
+    ["leader balance", 1, needs],
+    ["leader transfer 1", 1, needs],
+    ["group delete 1 --confirm shards", 1, needs],
+    [`group restore 3 ${backup} --from-group 1`, 1, needs],
+  ] as const) {
+    const ended = await runInProcess(...command.split(" "), "-e", "tunnel:1");
+    expect([ended.status, ended.lines.join("\n") + ended.notes], command).toEqual([
+      status,
+      expect.stringMatching(says),
+    ]);
+  }
+  expect(await restoredWords(backup)).toEqual([["one"]]);
 });
 
 test("an interrupted backup resumes, and saves a group again if it has split since", async () => {
