@@ -3,20 +3,17 @@
 import { once } from "node:events";
 import { createServer, type ServerHttp2Session } from "node:http2";
 import type { AddressInfo } from "node:net";
-import { createClient, type HandlerContext } from "@connectrpc/connect";
+import { createClient } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { clientDialer } from "../../src/client/client-dialer.js";
 import { clusterTransport } from "../../src/client/cluster/node.js";
 import { resumeStream } from "../../src/client/cluster/resume-stream.js";
-import { remoteDatabase } from "../../src/client/database/remote-database.js";
-import { DatabaseService, KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
+import { KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { type Connection, connectionKey } from "../../src/rpc/connection.js";
-import { delay } from "../../src/util/delay.js";
-import { MAX_DELAY_MS, systemClock } from "../../src/util/system-clock.js";
+import { systemClock } from "../../src/util/system-clock.js";
 import { Wakeup } from "../../src/util/wakeup.js";
 import { serve } from "../server/services/nodes.js";
-import type { machine } from "./database/jobs.js";
 
 /** Every response of this server has the number of its connection as its revision. */
 async function numberedConnections() {
@@ -81,70 +78,47 @@ test.each([false, true])("closing a client ends all of its connections (adopted:
   await Promise.all([dialer.close(), firstClosed, candidateClosed, expect(stream.next()).rejects.toThrow()]);
 });
 
-test("a minute after GOAWAY, a silent stream with resumeStream moves to a new connection, and other streams stay", async () => {
-  const RESUMED = 1n;
-  const opened: string[] = [];
-  const openedOne = new Wakeup();
-  async function* respond(name: string, { signal }: HandlerContext) {
-    opened.push(name);
-    openedOne.wake();
-    for (let reset = true; !signal.aborted; reset = false) {
-      yield { index: 1n, revision: 1n, rowsText: "[]", reset, isComplete: true };
-      await delay(systemClock, name === "resumed" || name === "plain" ? MAX_DELAY_MS : 500, signal);
-    }
-  }
+test("a silent stream with resumeStream stays on its connection for minutes after GOAWAY", async () => {
+  let opened = 0;
+  const release = new Wakeup();
   const handler = connectNodeAdapter({
     routes: (router) =>
-      router
-        .service(RaftMetricsService, { leader: () => ({ isLeader: true }) })
-        .service(KvService, {
-          watch: ({ storeId }, context) => respond(storeId === RESUMED ? "resumed" : "plain", context),
-        })
-        .service(DatabaseService, {
-          describe: () => ({}),
-          view: (_, context) => respond("view", context),
-          changes: (_, context) => respond("feed", context),
-        }),
+      router.service(RaftMetricsService, { leader: () => ({ isLeader: true }) }).service(KvService, {
+        async *watch() {
+          opened += 1;
+          const released = release.wait();
+          yield { revision: 1n };
+          await released;
+          yield { revision: 2n };
+        },
+      }),
   });
   const sessions: ServerHttp2Session[] = [];
   const server = createServer(handler).on("session", (session) => sessions.push(session));
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const options = { endpoints: [`127.0.0.1:${(server.address() as AddressInfo).port}`], deadlineMs: 60_000 };
-  const transport = clusterTransport(options);
-  const db = remoteDatabase<typeof machine>(transport, options);
-  onTestFinished(() => {
-    db.close();
+  const endpoints = [`127.0.0.1:${(server.address() as AddressInfo).port}`];
+  const transport = clusterTransport({ endpoints, deadlineMs: 60_000 });
+  onTestFinished(async () => {
+    await transport.close();
     for (const session of sessions) session.destroy();
     server.close();
   });
-  const { watch } = createClient(KvService, transport);
-  const read = async (stream: AsyncIterable<unknown>): Promise<void> => {
-    for await (const _ of stream);
-  };
-  const untilOpened = async (count: number): Promise<void> => {
-    while (opened.length < count) await openedOne.wait();
-  };
-  const streams = [
-    await db.views.ofWorker(7),
-    db.changes({ after: 1n }),
-    watch({}),
-    resumeStream(watch, { storeId: RESUMED }, () => ({})),
-  ];
-  for (const stream of streams) read(stream).catch(() => {});
-  await untilOpened(streams.length);
+  const stream = resumeStream(createClient(KvService, transport).watch, {}, () => ({}))[
+    Symbol.asyncIterator
+  ]();
+  await stream.next();
+  const next = stream.next();
 
-  // The client reads a clock on which a minute passes every second. Its timers keep their pace.
-  const startedMs = performance.now();
-  const clock = vi.spyOn(systemClock, "nowMs").mockImplementation(() => {
-    const nowMs = performance.now();
-    return nowMs + 60_000 * Math.floor((nowMs - startedMs) / 1_000);
-  });
-  onTestFinished(() => clock.mockRestore());
-
-  // The second move shows that the other streams have had more than enough time.
-  for (const moves of [1, 2]) {
-    sessions.at(-1)?.goaway();
-    await untilOpened(streams.length + moves);
-  }
-  expect(opened.slice(streams.length)).toEqual(["resumed", "resumed"]);
+  // The client reads a clock that runs a hundred times as fast. Its timers keep their pace.
+  let aheadMs = 0;
+  using _clock = vi.spyOn(systemClock, "nowMs").mockImplementation(() => performance.now() + aheadMs);
+  const [session = expect.fail()] = sessions;
+  session.goaway();
+  const passing = setInterval(() => {
+    aheadMs += 10_000;
+  }, 100);
+  onTestFinished(() => clearInterval(passing));
+  for (let probes = 0; probes < 2; probes += 1) await once(session, "remoteSettings");
+  release.wake();
+  expect([(await next).value.revision, opened]).toEqual([2n, 1]);
 });
