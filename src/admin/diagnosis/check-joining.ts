@@ -2,6 +2,7 @@
 
 import type { Member, MetricsResponse } from "../../gen/service_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
+import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { remedyForRefusal } from "./endpoint-remedy.js";
 import { type Finding, passing, problem } from "./finding.js";
@@ -39,10 +40,18 @@ export function checkForming(results: readonly NodeResult[]): Finding[] {
 
 /** A node that joins passes, so that `doctor --wait-ms` waits until it votes. */
 export function checkWaiting(responses: readonly NodeResponse[], hasMajority: boolean): Finding[] {
-  const advice = remedy(hasMajority ? "awaitJoining" : "restoreMajority");
-  return responses.flatMap(({ metrics: { id, waitingFor } }) =>
-    waitingFor === undefined ? [] : passing("joining", `node ${id}`, waitingFor, advice),
-  );
+  return responses.flatMap(({ metrics: { id, commit, waitingFor } }) => {
+    if (waitingFor === undefined) return [];
+    // A node that has restarted before its first commit needs all members, so no advice about a majority helps it.
+    if (commit === BOOTSTRAP_INDEX)
+      return passing("joining", `node ${id}`, waitingFor, remedy("awaitForming"));
+    return passing(
+      "joining",
+      `node ${id}`,
+      waitingFor,
+      remedy(hasMajority ? "awaitJoining" : "restoreMajority"),
+    );
+  });
 }
 
 /** Returns a problem if an empty node has taken the address of a member that does not respond. */

@@ -55,7 +55,8 @@ export interface Config {
   readonly maxElectionTick: number;
   /**
    * How linearizable reads are confirmed. `leaseBased` relies on the leader's lease and needs no round trip. It requires
-   * `checkQuorum`, and a clock that does not jump or stall by more than the lease allows for. Default `safe`.
+   * `checkQuorum`, and a clock that does not jump or stall by more than the lease allows for. The group's log must begin with a
+   * snapshot of term 1, as `MemoryStorage.withConfState` creates it. Default `safe`.
    */
   readonly readOnlyOption: ReadOnlyOption;
   /**

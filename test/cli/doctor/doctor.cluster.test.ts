@@ -67,6 +67,11 @@ describe("nodes with addresses", () => {
       ["problem node 7 awaitForming", "problem h:2 awaitForming"],
     ],
     [
+      "a member has restarted before its first commit",
+      [first, listed(2n, "h:2", { commit: 1n, waitingFor: "it waits" }), silent(3n)],
+      ["problem node 3 startListed", "passing node 2 awaitForming", "warning cluster startVoters"],
+    ],
+    [
       "a member is down",
       [first, second, silent(3n)],
       ["problem node 3 startListed", "warning cluster startVoters"],
