@@ -6,7 +6,7 @@ import type { Logger } from "../../raft/runtime/ports.js";
 import type { HostAndPort } from "../../rpc/dialing/address.js";
 import { isLoopbackHost } from "../security/tls.js";
 
-const LOCALHOST = /(^|\.)localhost\.?$/i;
+const LOCALHOST = /(^|\.)localhost(\.localdomain)?\.?$/i;
 
 /** @param option the name of the option that sets this listener's address */
 export function warnOfLoopback(

@@ -54,7 +54,7 @@ test("a node warns when it is given a wildcard later", async () => {
 
 test.each([
   ["db-0", 1],
-  ["LocalHost", 0],
+  ["LocalHost.localdomain", 0],
   ["db-0.localhost", 0],
   ["127.0.0.1", 0],
 ])("a node that listens on %s, which resolves to the loopback, warns %i times", async (host, count) => {
