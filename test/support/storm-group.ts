@@ -291,7 +291,10 @@ export class StormGroup {
 
   /** Returns whether all members have applied the whole log and no committed entry is missing. */
   isInAgreement(): boolean {
-    const leader = [...this.nodes.values()].find(({ isLeader }) => isLeader);
+    // A former leader that is no longer a member may never hear of the later term.
+    const [leader] = [...this.nodes.values()]
+      .filter(({ isLeader }) => isLeader)
+      .sort((a, b) => Number(b.node.raft.term - a.node.raft.term));
     if (leader === undefined || leader.node.raft.log.committed < this.#highestCommitted) return false;
     return leader.node.raft.tracker.ids().every((id) => {
       const log = this.nodes.get(id)?.node.raft.log;

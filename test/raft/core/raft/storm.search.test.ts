@@ -8,3 +8,6 @@ const FIRST = Number(process.env["STORM_FIRST"] ?? 1);
 
 test(`${SEEDS} storms break no invariant, and the group recovers from each`, () =>
   expectRecovery(FIRST, SEEDS));
+
+test("a group recovers while a removed node still leads an earlier term", () =>
+  expectRecovery(1_033_840_106, 1));
