@@ -4,11 +4,12 @@ import { expect, test, vi } from "vitest";
 import { AppendWindow } from "../../../../src/raft/runtime/requests/append-window.js";
 import { Random } from "../../../../src/testing/time/random.js";
 import { drawWorkload } from "./drawn-workloads.js";
-import { type Caller, type Ended, runWorkload, type Workload } from "./workloads.js";
+import { type Caller, type Ended, type Period, runWorkload, type Workload } from "./workloads.js";
 
 /** The seeds below this one run by default. None of them needs `withTimeForOneBurst`. */
 const DEFAULT_SEEDS = 80;
 const LONG_BATCH_SEED = 983_311_732;
+const BUSY_PROGRAM_SEED = 76_162_170;
 const FIRST = Number(process.env["WORKLOAD_FIRST"] ?? 0);
 const SEEDS = Array.from(
   { length: Number(process.env["WORKLOAD_SEEDS"] ?? DEFAULT_SEEDS) },
@@ -46,14 +47,23 @@ function failuresOf(calls: readonly Ended[]): number {
   return calls.length - countOf(calls, "applied");
 }
 
-/** Returns the cost of the commands that a caller can have waiting at once. A steady caller gathers them during a stall. */
+/**
+ * Returns the cost of the commands that a caller can have waiting at once. A steady caller gathers them during a stall, and while
+ * the program is busy.
+ */
 function burstMsOf(
-  { pattern, commandMs }: Caller,
-  { diskStall, roundTripMs = 0, flushMs = 0 }: Workload,
+  { startMs, pattern, commandMs }: Caller,
+  { diskStall, busy, roundTripMs = 0, flushMs = 0 }: Workload,
 ): number {
   if (pattern.kind === "burst") return pattern.calls * commandMs;
   if (pattern.kind === "pool") return pattern.workers * commandMs;
-  return (pattern.perSecond * commandMs * (roundTripMs + flushMs + (diskStall?.forMs ?? 0))) / 1_000;
+  const busyMs = busy === undefined ? 0 : overlapMs(busy, { startMs, forMs: pattern.forMs });
+  return (pattern.perSecond * commandMs * (roundTripMs + flushMs + (diskStall?.forMs ?? 0) + busyMs)) / 1_000;
+}
+
+function overlapMs(one: Period, other: Period): number {
+  const endMs = Math.min(one.startMs + one.forMs, other.startMs + other.forMs);
+  return Math.max(0, endMs - Math.max(one.startMs, other.startMs));
 }
 
 /**
@@ -72,7 +82,7 @@ function withTimeForOneBurst(seed: number, workload: Workload): Workload {
   return { ...workload, callers };
 }
 
-test.each([...SEEDS, LONG_BATCH_SEED])(
+test.each([...SEEDS, LONG_BATCH_SEED, BUSY_PROGRAM_SEED])(
   "a workload with a third of its deadlines to spare, and one burst if its costs differ, loses no call: seed %i",
   async (seed) => {
     const fitting = await drawFitting(seed, 1 / 3);
