@@ -136,6 +136,11 @@ export class Host implements Tenant {
     return this.#forgotten !== undefined;
   }
 
+  /** Whether the node can never take part again, even if it has not noticed that yet. */
+  get isLost(): boolean {
+    return this.state === "lost" || this.damaged || this.hasLostData;
+  }
+
   setClockRate(rate: number): void {
     this.machine.setClockRate(rate);
   }

@@ -286,7 +286,7 @@ export class Nemesis {
   #forget(host: Host): boolean {
     const { operator, hosts, swarm } = this.world;
     const membership = operator.leader()?.up?.node.membership;
-    const others = hosts().filter((other) => other !== host && !isLost(other));
+    const others = hosts().filter((other) => other !== host && !other.isLost);
     const members = others.filter(({ id }) => membership !== undefined && isMember(membership, id));
     const known = members.flatMap((other) => other.termKnownOf(host) ?? []);
     if (known.length < members.length) return false;
@@ -297,14 +297,14 @@ export class Nemesis {
   }
 
   #lost(): readonly Host[] {
-    return this.world.hosts().filter(isLost);
+    return this.world.hosts().filter(({ isLost }) => isLost);
   }
 
   /** A group survives the permanent loss of machines only if the rest are a majority of every current or pending membership. */
   #mayLose(host: Host): boolean {
     const { operator, hosts } = this.world;
     const node = operator.leader()?.up?.node;
-    if (node === undefined || operator.isChanging || isLost(host)) return false;
+    if (node === undefined || operator.isChanging || host.isLost) return false;
     const { membership } = node;
     const { commit } = node.status();
     if (membership.votersOutgoing.length > 0) return false;
@@ -317,12 +317,8 @@ export class Nemesis {
     );
     if (!isLatest) return false;
     const losses = hosts().filter(
-      (other) => isVoter(membership, other.id) && (isLost(other) || other === host),
+      (other) => isVoter(membership, other.id) && (other.isLost || other === host),
     );
     return 2 * losses.length < membership.voters.length;
   }
-}
-
-function isLost({ state, damaged, hasLostData }: Host): boolean {
-  return state === "lost" || damaged || hasLostData;
 }

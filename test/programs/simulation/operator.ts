@@ -155,10 +155,11 @@ export class Operator {
     const membership = leader?.up?.node.membership;
     if (leader === undefined || membership === undefined || isJoint(membership)) return false;
     if (membership.voters.length === 0) return false;
-    const lost = this.world.hosts().filter(({ id, state }) => state === "lost" && isMember(membership, id));
+    const lost = this.world.hosts().filter((host) => host.isLost && isMember(membership, host.id));
     const gone = memberIds(membership).filter((id) => !this.world.hosts().some((host) => host.id === id));
-    const first = lost[0]?.id ?? gone[0];
-    if (first === undefined) return true;
+    // A node whose data is damaged or missing must first notice that itself.
+    const first = lost.find(({ state }) => state === "lost")?.id ?? gone[0];
+    if (first === undefined) return lost.length === 0;
     if (this.isChanging) return false;
     const voters = membership.voters.filter((id) => id !== first);
     if (voters.length === 0) return false;
