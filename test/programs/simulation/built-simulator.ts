@@ -37,7 +37,6 @@ export async function expectInvariantsHold(
 ): Promise<Outcome> {
   const outcome = await simulate(seed, 40, theme);
   expect(outcome.violation, story(outcome, theme)).toBeUndefined();
-  expect(outcome.undecided).toBe(0);
   return outcome;
 }
 

@@ -29,6 +29,11 @@ export function stackOf(error: unknown): string {
   return error instanceof Error ? (error.stack ?? error.message) : String(error);
 }
 
+/** The simulated calls are valid and small, so no fault explains the other reasons. */
+export function mayFollowFault(reason: string | undefined): boolean {
+  return reason !== "invalidArgument" && reason !== "tooLarge" && reason !== "internal";
+}
+
 export function callHost<T>(
   { scheduler, violated }: CallWorld,
   random: Random,
@@ -56,14 +61,14 @@ export function callHost<T>(
       run(up).then(
         (value) => respond({ kind: "ok", value }),
         (error: unknown) => {
-          if (error instanceof RaftNodeError) {
+          if (error instanceof RaftNodeError && mayFollowFault(error.code)) {
             const { code, leaderHint, mayBeApplied } = error;
             respond({ kind: "refused", code, leaderHint, mayBeApplied });
-          } else if (error instanceof ServiceError) {
+          } else if (error instanceof ServiceError && mayFollowFault(error.reason)) {
             respond({ kind: "refused", code: error.reason, leaderHint: undefined, mayBeApplied: true });
           } else if (error instanceof TornTransaction) {
             violated("transactions are atomic", error.message);
-          } else if (host.disk.hasFailed) {
+          } else if (host.disk.hasCaused(error)) {
             respond({ kind: "lost" });
           } else {
             violated("calls fail only with documented errors", stackOf(error));

@@ -260,9 +260,13 @@ export class Group {
     return this.#operator.leader();
   }
 
+  get voterCount(): number {
+    return this.leader?.up?.node.membership.voters.length ?? 0;
+  }
+
   /** Whether the group keeps a majority after losing any one voter. */
   get survivesOne(): boolean {
-    return (this.leader?.up?.node.membership.voters.length ?? 0) > 2;
+    return this.voterCount > 2;
   }
 
   /** Describes the remaining leases and their keys. Without a leader, it reports that instead. */
@@ -290,13 +294,12 @@ export class Group {
     return this.#members().every((host) => host?.up?.node.status().asleep === true);
   }
 
-  /** Checks linearizability. Returns the number of keys whose history was too complex to check. */
-  checkHistory(): number {
+  checkHistory(): void {
     this.history.close();
-    let undecided = 0;
     for (const [key, calls] of this.history.byKey) {
       const verdict = checkRegister(calls);
-      if (verdict.kind === "undecided") undecided += 1;
+      if (verdict.kind === "undecided")
+        this.world.violated("every history is checked", `the calls on ${key} have too many possible orders`);
       if (verdict.kind !== "violation") continue;
       const words = [
         `the calls on ${key} are not linearizable; the longest valid order ends with`,
@@ -305,9 +308,8 @@ export class Group {
         ...verdict.stuck.map((call) => `  ${describeCall(call)}`),
       ];
       this.world.violated("linearizability", words.join("\n"));
-      return undecided;
+      return;
     }
-    return undecided;
   }
 
   report(): string {

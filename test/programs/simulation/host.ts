@@ -223,7 +223,7 @@ export class Host implements Tenant {
       up.node
         .stop({ closeMs: MAX_CLOSING_MS })
         .catch((error: unknown) => {
-          if (this.disk.hasFailed) return;
+          if (this.disk.hasCaused(error)) return;
           const words = error instanceof AggregateError ? error.errors.join("; ") : String(error);
           violated("a healthy node stops", `node ${this.id}: ${words}`);
         })
@@ -455,7 +455,7 @@ export class Host implements Tenant {
     const reason = messageOf(error);
     if (error instanceof NodeRemoved) {
       this.retire(`was removed: ${reason}`);
-    } else if (this.damaged || this.disk.hasFailed) {
+    } else if ((this.damaged && error instanceof StorageFault) || this.disk.hasCaused(error)) {
       this.leave(`cannot start: ${reason}`);
       if (!this.damaged) return;
       tookEffect("rejected log");
@@ -473,8 +473,7 @@ export class Host implements Tenant {
       this.state = "lost";
       return;
     }
-    const stalled = error instanceof StorageFault && error.code === "writeStalled";
-    if (!this.disk.hasFailed && !stalled)
+    if (!this.disk.hasCaused(error))
       this.world.violated("a healthy node does not fail", `node ${this.id}: ${error.stack ?? error.message}`);
     this.leave(`failed: ${error.message}`);
   }

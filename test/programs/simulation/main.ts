@@ -162,20 +162,11 @@ async function writePlaygroundStory(
   return howToOpen(story, path);
 }
 
-function lineOf({
-  seed,
-  violation,
-  traceHash,
-  simulatedMs,
-  events,
-  outcomes,
-  faults,
-  undecided,
-}: Outcome): string {
+function lineOf({ seed, violation, traceHash, simulatedMs, events, outcomes, faults }: Outcome): string {
   const calls = ["read", "write", "compareAndSet"].reduce((sum, kind) => sum + (outcomes.get(kind) ?? 0), 0);
   return (
     `seed ${seed}: ${violation === undefined ? "ok" : "FAILED"}, hash ${traceHash}, ${(simulatedMs / 1_000).toFixed(0)} s, ` +
-    `${events} events, ${calls} calls${undecided > 0 ? `, ${undecided} keys undecided` : ""}; ${faults.join(" ")}`
+    `${events} events, ${calls} calls; ${faults.join(" ")}`
   );
 }
 

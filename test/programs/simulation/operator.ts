@@ -266,7 +266,8 @@ export class Operator {
       ask(up.node).then(
         () => trace.add("operator", `done: ${words}`),
         (error: unknown) => {
-          if (!(error instanceof RaftNodeError) && !isExpected(error) && !host.disk.hasFailed) throw error;
+          if (!(error instanceof RaftNodeError) && !isExpected(error) && !host.disk.hasCaused(error))
+            throw error;
           trace.add("operator", `${error instanceof RaftNodeError ? error.code : "failed"}: ${words}`);
         },
       );

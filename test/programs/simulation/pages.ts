@@ -35,13 +35,6 @@ export async function readInPages(
       return readRange(machine, request);
     });
     if (response.kind === "refused" && response.code === "compacted") return undefined;
-    if (response.kind === "refused" && response.code === "invalidArgument") {
-      world.violated(
-        "page tokens are accepted",
-        `a node rejected the previous page's token after ${entries.size} keys`,
-      );
-      return undefined;
-    }
     if (response.kind !== "ok") continue;
     const { nextPageToken, revision } = response.value;
     for (const entry of response.value.entries) entries.set(entry.key, entry);

@@ -56,8 +56,6 @@ export interface Outcome {
   readonly events: number;
   readonly outcomes: ReadonlyMap<string, number>;
   readonly faults: readonly string[];
-  /** The number of keys whose history was too complex to check. */
-  readonly undecided: number;
   readonly tail: readonly string[];
   readonly swarm: Swarm;
 }
@@ -87,7 +85,6 @@ class Simulation {
   readonly #lost: Group[] = [];
   readonly #lineage = new ClusterLineage();
   #violation: Violation | undefined;
-  #undecided = 0;
 
   constructor(
     readonly seed: number,
@@ -144,7 +141,7 @@ class Simulation {
     for (const group of this.#allGroups) group.nemesis.stop();
     await this.#converge();
     if (this.#violation !== undefined) return;
-    for (const group of this.#groups) this.#undecided += group.checkHistory();
+    for (const group of this.#groups) group.checkHistory();
   }
 
   /** Destroys the cluster, and starts a new one from a random backup. */
@@ -186,7 +183,6 @@ class Simulation {
       events: this.#scheduler.eventCount,
       outcomes,
       faults: [...new Set(groups.flatMap(({ nemesis }) => [...nemesis.used]))],
-      undecided: this.#undecided,
       tail: this.#trace.tail(tailLines),
       swarm: this.#swarm,
     };
@@ -283,7 +279,8 @@ class Simulation {
     const [group] = this.#groups;
     const stopped = group?.leader;
     // With priorities, a node that others outrank may refuse the transfer.
-    if (group === undefined || stopped === undefined || !group.survivesOne || this.#swarm.priorities) return;
+    if (group === undefined || stopped === undefined || group.voterCount < 2 || this.#swarm.priorities)
+      return;
     stopped.stop();
     const isReplaced = (): boolean => group.leader !== undefined && group.leader !== stopped;
     if (!(await this.#happensWithin(RESTART_TRANSFER_ELECTIONS, isReplaced))) {
@@ -299,14 +296,17 @@ class Simulation {
   async #failDiskOfLeader(): Promise<void> {
     const [group] = this.#groups;
     const { sleeps, priorities, failsLeadersDisk } = this.#swarm;
-    if (!failsLeadersDisk) return;
-    const before = group?.leader;
+    if (!failsLeadersDisk || group === undefined) return;
+    const before = group.leader;
     if (this.#violation !== undefined || before === undefined || sleeps || priorities) return;
     const term = before.up?.node.term;
     const hangs = this.#random.chance(0.5);
     if (!hangs) await this.#runUntil(this.#scheduler.nowMs + LONG_LED_MS);
     const { up, disk, id } = before;
-    if (group?.survivesOne !== true || up?.node.isLeader !== true || up.node.term !== term) return;
+    if (up?.node.isLeader !== true || up.node.term !== term)
+      return this.#violatedLiveness(`node ${id} has lost its leadership without a fault`);
+    // A successor needs a majority whose disks respond.
+    if (hangs ? !group.survivesOne : group.voterCount < 2) return;
     Object.assign(disk.health, hangs ? { hanging: true } : { freeBytes: LOW_SPACE_BYTES });
     // Only a write reveals that a disk hangs.
     this.#scheduler.soon(up.process, () => proposeAnything(up.node));

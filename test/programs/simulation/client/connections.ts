@@ -16,7 +16,7 @@ import type { PeerDialer } from "../../../../src/rpc/dialing/peer-dialer.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { Process } from "../../../../src/testing/time/scheduler.js";
 import { onAbortOf } from "../../../../src/util/shared-signal.js";
-import { type CallWorld, stackOf } from "../calls.js";
+import { type CallWorld, mayFollowFault, stackOf } from "../calls.js";
 import type { Host, Up } from "../host.js";
 import type { Network } from "../network/network.js";
 import { NodeServices, type ReceivedCall } from "./node-services.js";
@@ -205,8 +205,8 @@ export class Connections {
 
   #checkedError({ id, disk }: Host, error: unknown): ConnectError {
     const reason = errorDetail(error)?.reason;
-    const isExpected = error instanceof ConnectError && reason !== "internal";
-    if (!isExpected && !disk.hasFailed) {
+    const isExpected = error instanceof ConnectError && mayFollowFault(reason);
+    if (!isExpected && !disk.hasCaused(error)) {
       this.world.violated("calls fail only with documented errors", `node ${id}: ${stackOf(error)}`);
     }
     return ConnectError.from(error);

@@ -3,6 +3,7 @@
 // a torn batch, which the node must reject.
 
 import type { Snapshot } from "../../../../src/gen/eraftpb_pb.js";
+import { StorageFault } from "../../../../src/raft/storage/storage-fault.js";
 import type { TableName } from "../../../../src/store/kv/tables/rows.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { Process, Scheduler } from "../../../../src/testing/time/scheduler.js";
@@ -80,8 +81,8 @@ export class Disk {
   readonly texts = new Map<string, string>();
   snapshots = copyOfSnapshots(BLANK.snapshots);
   readonly health: DiskHealth = { ...HEALTHY_DISK };
-  /** Whether a write has failed or hung, in which case the process is allowed to stop working. */
-  hasFailed = false;
+  /** Whether a write of the current process was slow or has hung. */
+  #wasSlow = false;
   /** Called for the next log batch. If it returns true, the batch is torn. */
   mayTear: (() => boolean) | undefined;
   readonly #inFlight = new Set<() => void>();
@@ -106,9 +107,16 @@ export class Disk {
   /** Attaches a new process. Pending writes of the previous process never complete. */
   attach(process: Process): void {
     this.#process = process;
-    this.hasFailed = false;
+    this.#wasSlow = false;
     this.mayTear = undefined;
     this.health.failing = false;
+  }
+
+  /** Whether the error reports a fault of this disk, after which a call may fail and the process may stop. */
+  hasCaused(error: unknown): boolean {
+    if (error instanceof StorageFault && error.code === "writeStalled") return this.#wasSlow;
+    if (error instanceof AggregateError) return error.errors.every((each) => this.hasCaused(each));
+    return error instanceof DiskError || (error instanceof Error && this.hasCaused(error.cause));
   }
 
   /** Handles the death of the process: each write in flight is randomly kept or lost. */
@@ -190,7 +198,6 @@ export class Disk {
         () => {
           if (!this.#inFlight.delete(perform)) return;
           if (this.health.failing || this.health.freeBytes <= 0) {
-            this.hasFailed = true;
             if (this.random.chance(0.5)) perform();
             this.trace.add(this.name, `disk fails to write ${what}`);
             tookEffect(this.health.failing ? "failed write" : "write to a full disk");
@@ -256,11 +263,14 @@ export class Disk {
   #finishAfter(process: Process, run: () => void, lateMs = 0): void {
     const { fastestMs, slowestMs } = this.health;
     const delayMs = this.random.skewed(fastestMs, slowestMs) + lateMs;
-    if (delayMs > HEALTHY_DISK.slowestMs) tookEffect(lateMs > 0 ? "late write" : "slow write");
+    if (delayMs > HEALTHY_DISK.slowestMs) {
+      tookEffect(lateMs > 0 ? "late write" : "slow write");
+      this.#wasSlow = true;
+    }
     this.scheduler.after(delayMs, process, () => {
       if (this.health.hanging) {
         tookEffect("hanging write");
-        this.hasFailed = true;
+        this.#wasSlow = true;
         this.scheduler.after(100, process, () => this.#finishAfter(process, run));
         return;
       }

@@ -15,6 +15,7 @@ import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { tombstoneFor } from "../../../../src/raft/storage/group-logs.js";
 import { LmdbStorage } from "../../../../src/raft/storage/lmdb-storage.js";
 import { loadLogFile } from "../../../../src/raft/storage/log/loading/load-log.js";
+import { TransportError } from "../../../../src/rpc/transport-errors.js";
 import type { GroupBootstrap } from "../../../../src/server/group/group-startup.js";
 import { encodeSet } from "../../../../src/store/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
@@ -176,7 +177,7 @@ export class Replica {
   #listen(): void {
     const { host, hosted, groupId } = this;
     if (this.#running === undefined) return;
-    const unknown = new Error(`group ${groupId} is not open`);
+    const unknown = new TransportError("rejected", `group ${groupId} is not open`);
     this.world.wiring.connect({
       ...this.#running,
       logger: host.logger(),

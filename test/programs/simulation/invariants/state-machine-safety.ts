@@ -41,7 +41,7 @@ export const stateMachineSafety: Invariant = (ledger) => {
       }
       case "restoredStateIs": {
         const { run, appliedIndex, digest } = observation;
-        const expected = afterRestore(states.get(appliedIndex) ?? digest);
+        const expected = afterRestore(states.get(appliedIndex) ?? "no state at that index");
         if (digest === expected) return undefined;
         return `the restored state of node ${run.id} as of ${appliedIndex} has ${differencesOf(digest, expected)}`;
       }

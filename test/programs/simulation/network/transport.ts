@@ -6,6 +6,7 @@ import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../../src/gen/service_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
+import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type {
   Clock,
   Logger,
@@ -191,7 +192,8 @@ export class Wiring {
     try {
       to.inbox.step(messages);
       return undefined;
-    } catch {
+    } catch (error) {
+      requireRefusal(error);
       return new TransportError("busy", "the inbox is full");
     }
   }
@@ -219,7 +221,8 @@ export class Wiring {
           this.network.note(fromId, toId, describeMessage(arrived));
           try {
             to.inbox.step([arrived]);
-          } catch {
+          } catch (error) {
+            requireRefusal(error);
             unreachable();
           }
         });
@@ -299,6 +302,11 @@ export class Wiring {
       );
     });
   }
+}
+
+/** An inbox may be full or closed, or its group may not be open. */
+function requireRefusal(error: unknown): void {
+  if (!(error instanceof RaftNodeError || error instanceof TransportError)) throw error;
 }
 
 function listensTo({ inbox, verifyPeer }: Station, from: NodeId, identityHeader: string): boolean {
