@@ -10,6 +10,7 @@ import type { Random } from "../../../../src/testing/time/random.js";
 import { delay } from "../../../../src/util/delay.js";
 import { messageOf } from "../../../../src/util/thrown.js";
 import { type Ending, type History, type Operation, type Scan, Violated } from "./history.js";
+import { ignoreOutage } from "./outages.js";
 import { LASTING_COMMAND } from "./releases.js";
 
 const MAX_BURST = 6;
@@ -19,8 +20,10 @@ const CANCEL_SHARES = [0, 0.2, 0.05];
 const PATIENT_MS = 30_000;
 
 export class Callers {
-  /** Without faults, every call must end with the outcome of a handler, unless it is cancelled or invalid. */
+  /** Without faults, every call must end with the outcome of a handler, unless it is cancelled, invalid or finds the queue full. */
   isCalm = false;
+  /** Whether one burst can fill the leader's queue. */
+  hasShortQueue = false;
   /** By operation. */
   readonly #controllers = new Map<number, AbortController>();
 
@@ -76,6 +79,9 @@ export class Callers {
     const controller = new AbortController();
     this.#controllers.set(operation.id, controller);
     const deadlineMs = isCalm ? PATIENT_MS : Math.ceil(random.chance(0.2) ? random.skewed(1, 100) : 2_500);
+    // A test cluster refuses the calls on a crashed node itself, without regard to their keys.
+    const hasCrashed = node.raft.status().state !== "running";
+    const wasApplied = !hasCrashed && operation.endings.some(({ kind }) => kind === "result");
     let ending: Ending;
     let detail = "";
     try {
@@ -84,10 +90,11 @@ export class Callers {
     } catch (error) {
       ending = endingOf(error);
       detail = messageOf(error);
-      const hasFailed =
-        error instanceof RaftNodeError && !["invalidArgument", "inboxFull"].includes(error.code);
-      if (isCalm && hasFailed && !controller.signal.aborted)
-        throw new Violated("calls end without faults", `operation ${operation.id} failed: ${detail}`);
+      const problem = `operation ${operation.id} failed: ${detail}`;
+      if (isCalm && !controller.signal.aborted && this.#needsFault(error))
+        throw new Violated("calls end without faults", problem);
+      if (wasApplied && ending.kind === "notApplied")
+        throw new Violated("notApplied covers earlier calls with the key", problem);
     }
     operation.endings.push(ending);
     if ("run" in ending)
@@ -98,12 +105,20 @@ export class Callers {
     );
   }
 
+  #needsFault(error: unknown): boolean {
+    if (!(error instanceof RaftNodeError)) return false;
+    // The issues of a schema are the cause of its refusal.
+    if (error.code === "invalidArgument") return error.cause === undefined;
+    return error.code !== "inboxFull" || !this.hasShortQueue;
+  }
+
   async #scan(node: TestReplica): Promise<void> {
     const after = this.history.acknowledged;
     try {
       this.history.scans.push({ ...(await scanOf(node)), after });
     } catch (error) {
-      if (!(error instanceof RaftNodeError)) throw error;
+      if (this.isCalm) throw new Violated("calls end without faults", `a query failed: ${messageOf(error)}`);
+      ignoreOutage(error);
     }
   }
 }

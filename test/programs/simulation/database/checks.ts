@@ -37,6 +37,10 @@ function checkCalls({ operations, runs }: History, applied: ReadonlySet<Run>): R
       `operation ${id} ended with ${show(endings)}, and the state has the writes of run ${effect?.id ?? "none"}`;
     if (effect !== undefined && endings.every(({ kind }) => kind === "notApplied" || kind === "failure"))
       throw new Violated("notApplied is true", problem());
+    const mayFail = (run: Run): boolean =>
+      run.operation === id && (run.ending === "exception" || run.ending === "tooManyWrites");
+    if (endings.some(({ kind }) => kind === "failure") && !runs.some(mayFail))
+      throw new Violated("only a handler fails a command", problem());
     const answers = endings.filter((ending) => "run" in ending);
     return answers.map(({ kind, run: number }) => {
       const run = runs[number];

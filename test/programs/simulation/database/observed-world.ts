@@ -2,7 +2,8 @@
 // caused that, so one that always failed would go unnoticed.
 
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import { DEFAULT_TICK_INTERVAL_MS } from "../../../../src/raft/runtime/options.js";
+import { DEFAULT_TICK_INTERVAL_MS, SILENT } from "../../../../src/raft/runtime/options.js";
+import type { Logger } from "../../../../src/raft/runtime/ports.js";
 import { World } from "../../../../src/testing/cluster/world.js";
 
 /** Maps each effect to the event of the trace that shows it. */
@@ -25,6 +26,12 @@ export const DATABASE_EFFECTS = [
 
 export class ObservedWorld extends World {
   readonly counts = new Map<string, number>();
+  /** The first report of a node that the states of the replicas differ. */
+  divergence: string | undefined;
+  readonly #log = (_: object, message: string): void => {
+    if (message.includes("state diff")) this.divergence ??= message;
+  };
+  readonly logger: Logger = { ...SILENT, warn: this.#log, error: this.#log };
 
   constructor(seed: number) {
     super(seed, DEFAULT_TICK_INTERVAL_MS);

@@ -1,7 +1,7 @@
 // One seed of a database: random handlers run under the faults of the simulator for users, and the history is checked afterwards.
 
-import { isMember } from "../../../../src/raft/runtime/membership/membership.js";
-import { SILENT } from "../../../../src/raft/runtime/options.js";
+import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
+import { isMember, memberIds } from "../../../../src/raft/runtime/membership/membership.js";
 import { TestCluster } from "../../../../src/testing/cluster/test-cluster.js";
 import type { TestNode } from "../../../../src/testing/cluster/test-node.js";
 import { TestReplica } from "../../../../src/testing/cluster/test-replica.js";
@@ -23,6 +23,7 @@ export const VIEWS_THEME = "views";
 const CLIENTS = 3;
 const MAX_PAUSE_MS = 1_500;
 const CALM_BURSTS = 15;
+const SHORT_QUEUE = 8;
 
 export interface DatabaseOutcome {
   readonly violation: Violated | undefined;
@@ -84,11 +85,15 @@ async function run(world: ObservedWorld, history: History, viewers: Viewers | un
   const next = viewers?.links.wrap(releases) ?? releases;
   const settings = {
     size: random.pick([3, 3, 5]),
-    logger: SILENT,
+    logger: world.logger,
     comparison: { mode: "report" },
-    limits: { maxProposalBytes: MAX_ENTRY_BYTES, maxPendingProposals: random.pick([8, 1_000, 1_000]) },
+    limits: {
+      maxProposalBytes: MAX_ENTRY_BYTES,
+      maxPendingProposals: random.pick([SHORT_QUEUE, 1_000, 1_000]),
+    },
     raft: { maxSizePerMsg: 1_024, maxUncommittedSize: MAX_ENTRY_BYTES + random.pick([1_024, 2 ** 20]) },
   } as const;
+  callers.hasShortQueue = settings.limits.maxPendingProposals === SHORT_QUEUE;
   const cluster = await TestCluster.start(mistakes.wrap({ next }), settings, world);
   try {
     const send = async (): Promise<void> => {
@@ -112,9 +117,21 @@ async function run(world: ObservedWorld, history: History, viewers: Viewers | un
     const receipts: number[] = await Object(random.pick(members).queries).receipts();
     checkHistory(history, receipts);
     await viewers?.check(members, receipts);
+    await requireSoundMembers(cluster, world);
   } finally {
     await cluster.close();
   }
+}
+
+/** The faults ignore a node that does not start again, and the other checks ask only those that run. @throws Violated */
+export async function requireSoundMembers(
+  cluster: TestCluster<TestNode>,
+  { divergence }: ObservedWorld,
+): Promise<void> {
+  if (divergence !== undefined) throw new Violated("equal states have equal digests", divergence);
+  const { membership } = (await cluster.leader()).raft;
+  const down = memberIds(membership).find((id) => cluster.nodes.every((node) => node.id !== id));
+  if (down !== undefined) throw new Violated("every member runs", `node ${down} is down after the faults`);
 }
 
 /** Each client repeats its step until every fault has occurred once. */
@@ -127,7 +144,8 @@ export async function runUnderFaults(
   const [processFaults = [], networkFaults = []] = faults.lanes;
   // The next leader then gets calls while its index is being built.
   const deployAll = async (): Promise<void> => {
-    await Promise.allSettled(cluster.nodes.map(({ id }) => cluster.restart(id)));
+    for (const start of await Promise.allSettled(cluster.nodes.map(({ id }) => cluster.restart(id))))
+      if (start.status === "rejected" && !(start.reason instanceof NodeRemoved)) throw start.reason;
   };
   const actors = [
     faults

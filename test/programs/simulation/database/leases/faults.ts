@@ -11,7 +11,8 @@ import {
 import { LEASE_COMMAND } from "../../../../../src/protocol/leases/lease-id.js";
 import { encodeValue } from "../../../../../src/protocol/values/plain-data.js";
 import { delay } from "../../../../../src/util/delay.js";
-import { type Holder, ignoreOutage, MAX_TTL_MS } from "./holder.js";
+import { ignoreOutage } from "../outages.js";
+import { type Holder, ignoreRefusal, MAX_TTL_MS } from "./holder.js";
 import { HolderMachine } from "./holder-machine.js";
 import { MAX_NODE_RATE } from "./judge.js";
 import { type LeaseParts, Link } from "./link.js";
@@ -108,7 +109,8 @@ export class LeaseFaults {
     const { world, random, judge } = this.parts;
     const link = new Link(new HolderMachine("late holder", world, random), this.parts, node);
     const leases = judge.grants.slice(-RECENT_GRANTS);
-    await Promise.allSettled([link.renewBatch(leases, {}), ...leases.map((lease) => link.renew(lease, {}))]);
+    const renewals = [link.renewBatch(leases, {}), ...leases.map((lease) => link.renew(lease, {}))];
+    await Promise.all(renewals.map((renewal) => renewal.catch(ignoreRefusal)));
   }
 
   /** Ends stay in flight, while heartbeats still confirm the leader. */

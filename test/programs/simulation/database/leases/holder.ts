@@ -4,9 +4,9 @@ import { CommandFailed } from "../../../../../src/machine/index.js";
 import { CommandRejected } from "../../../../../src/protocol/command-rejected.js";
 import { leaseTable } from "../../../../../src/protocol/leases/lease-table.js";
 import type { HeldLease, LeaseTable } from "../../../../../src/protocol/leases/lease-types.js";
-import { RaftNodeError } from "../../../../../src/raft/runtime/errors.js";
 import { delay } from "../../../../../src/util/delay.js";
 import { Violated } from "../history.js";
+import { ignoreOutage } from "../outages.js";
 import { HolderMachine } from "./holder-machine.js";
 import { type LeaseParts, Link } from "./link.js";
 import type { Grant } from "./registry.js";
@@ -42,7 +42,7 @@ export class Holder {
       else if (random.chance(0.1)) await this.link.command("raiseTtl", { key, ttlMs });
       else await this.#use(await this.#join(key, ttlMs, random.chance(0.15)), ttlMs);
     } catch (error) {
-      if (![RaftNodeError, CommandRejected, CommandFailed].some((kind) => error instanceof kind)) throw error;
+      ignoreRefusal(error);
     }
   }
 
@@ -67,12 +67,20 @@ export class Holder {
       if (lease === undefined) continue;
       if (holds > 0) world.count("lease held again");
       await this.#work(epoch, lease, random.between(0, 3 * ttlMs));
-      if (random.chance(0.25)) return lease.release();
+      if (random.chance(0.25)) return this.#release(lease);
       if (lease.signal.aborted) continue;
       lease.abandon();
       if (random.chance(0.2)) return;
       // The next renewal arrives at about the time of the expiry.
       await delay(this.machine, ttlMs + random.between(0, 800));
+    }
+  }
+
+  async #release(lease: HeldLease): Promise<void> {
+    try {
+      await lease.release();
+    } catch (error) {
+      if (!(error instanceof CommandFailed && this.parts.judge.hasEndFailed)) throw error;
     }
   }
 
@@ -92,6 +100,7 @@ export class Holder {
   }
 }
 
-export function ignoreOutage(error: unknown): undefined {
-  if (!(error instanceof RaftNodeError)) throw error;
+/** The link has the judge check that a lease which was not found is gone. */
+export function ignoreRefusal(error: unknown): void {
+  if (!(error instanceof CommandRejected)) ignoreOutage(error);
 }

@@ -22,6 +22,8 @@ export class Judge {
   readonly claims = new Set<Claim>();
   /** The epochs for which a release was sent. */
   readonly releases = new Set<bigint>();
+  /** Whether `onEnd` has thrown or rejected, which fails a release and delays an expiry. */
+  hasEndFailed = false;
   /** The epoch of each key. An epoch is a log index, so it identifies its lease. */
   readonly #live = new Map<string, bigint>();
   readonly #expiredAtMs = new Map<bigint, number>();

@@ -1,7 +1,6 @@
 // One seed of a database with leases: holders compete for a few rows, under the faults of the simulator for users and their own.
 
 import { isMember } from "../../../../../src/raft/runtime/membership/membership.js";
-import { SILENT } from "../../../../../src/raft/runtime/options.js";
 import { TestCluster } from "../../../../../src/testing/cluster/test-cluster.js";
 import type { TestNode } from "../../../../../src/testing/cluster/test-node.js";
 import { Faults } from "../../../../../src/testing/simulator/faults.js";
@@ -9,7 +8,13 @@ import { Mistakes } from "../../../../../src/testing/simulator/mistakes.js";
 import { delay } from "../../../../../src/util/delay.js";
 import { Violated } from "../history.js";
 import { ObservedWorld } from "../observed-world.js";
-import { type DatabaseOutcome, outcomeOf, runUnderFaults, violationOf } from "../simulation.js";
+import {
+  type DatabaseOutcome,
+  outcomeOf,
+  requireSoundMembers,
+  runUnderFaults,
+  violationOf,
+} from "../simulation.js";
 import { LeaseFaults } from "./faults.js";
 import { Holder, MAX_TTL_MS } from "./holder.js";
 import { Judge } from "./judge.js";
@@ -41,18 +46,19 @@ export async function simulateLeases(seed: number, tailLines = 60): Promise<Data
 }
 
 async function run(parts: LeaseParts): Promise<void> {
-  const { world, random, nodes } = parts;
+  const { world, random, nodes, judge } = parts;
   const maxLatencyMs = random.pick([2, 40, 150]);
   world.network.latencyMs = () => random.skewed(0.1, maxLatencyMs);
   let failureShare = random.pick([0, 0.1, 0.3]);
   const machine = registry(() => {
     if (!random.chance(failureShare)) return "result";
     world.count("failed end");
+    judge.hasEndFailed = true;
     return random.pick(["rejection", "exception"]);
   });
   const settings = {
     size: random.pick([3, 3, 5]),
-    logger: SILENT,
+    logger: world.logger,
     limits: { maxPendingProposals: random.pick([4, 1_000, 1_000]) },
   };
   const mistakes = new Mistakes(world, random);
@@ -62,6 +68,7 @@ async function run(parts: LeaseParts): Promise<void> {
     await holdUnderFaults(cluster, new Faults(cluster, random, mistakes, false), holders, parts);
     failureShare = 0;
     await checkRecovery(cluster, holders, parts);
+    await requireSoundMembers(cluster, world);
   } finally {
     await cluster.close();
   }
@@ -105,7 +112,7 @@ async function checkRecovery(
   await cluster.run(delay(world.clock, MAX_DELAY_MS));
   const { membership } = (await cluster.leader()).raft;
   for (const { id } of cluster.nodes) if (!isMember(membership, id)) cluster.crash(id);
-  await requireNoRowsWithin(MAX_BACKOFF_MS + EXPIRY_MS);
+  await requireNoRowsWithin(EXPIRY_MS + (judge.hasEndFailed ? MAX_BACKOFF_MS : 0));
   await cluster.run(Promise.all(holders.map((holder) => holder.holdWithoutFaults())));
   await requireNoRowsWithin(EXPIRY_MS);
   await cluster.tick(10);

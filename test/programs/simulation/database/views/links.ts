@@ -4,7 +4,6 @@ import { localSource } from "../../../../../src/machine/replica/local-views.js";
 import { ViewStreams } from "../../../../../src/machine/replica/view-streams.js";
 import type { ViewReader } from "../../../../../src/machine/views/view-reader.js";
 import type { ViewSource } from "../../../../../src/protocol/views/live-view.js";
-import { RaftNodeError } from "../../../../../src/raft/runtime/errors.js";
 import type { MachineDriver } from "../../../../../src/testing/cluster/machine-driver.js";
 import { portOf, type TestReplica } from "../../../../../src/testing/cluster/test-replica.js";
 import type { Random } from "../../../../../src/testing/time/random.js";
@@ -12,6 +11,7 @@ import { abortedWith } from "../../../../../src/util/aborted-with.js";
 import { delay } from "../../../../../src/util/delay.js";
 import { Violated } from "../history.js";
 import type { ObservedWorld } from "../observed-world.js";
+import { ignoreOutage } from "../outages.js";
 import type { Selected } from "./model.js";
 import { Rounds } from "./rounds.js";
 
@@ -79,10 +79,10 @@ export class Links {
           receive(update);
         };
         current = localSource(server, server.select("selected", input));
-        await current.follow(observed, stream.signal, deadlineMs).catch(unlessUnavailable);
+        await current.follow(observed, stream.signal, deadlineMs).catch(ignoreOutage);
         stream.abort();
       },
-      sync: async (options) => current?.sync(options).catch(unlessUnavailable),
+      sync: async (options) => current?.sync(options).catch(ignoreOutage),
     };
   }
 
@@ -111,10 +111,4 @@ export class Links {
     };
     return reader;
   }
-}
-
-/** Ignores the errors that a fault can cause. */
-export function unlessUnavailable(error: unknown): undefined {
-  if (error instanceof RaftNodeError && error.code !== "invalidArgument") return undefined;
-  throw error;
 }

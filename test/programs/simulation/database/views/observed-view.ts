@@ -3,6 +3,7 @@
 import type { View } from "../../../../../src/protocol/views/view-types.js";
 import type { LogIndex } from "../../../../../src/raft/core/types.js";
 import { RaftNodeError } from "../../../../../src/raft/runtime/errors.js";
+import type { TestReplica } from "../../../../../src/testing/cluster/test-replica.js";
 import type { Random } from "../../../../../src/testing/time/random.js";
 import { delay } from "../../../../../src/util/delay.js";
 import { messageOf } from "../../../../../src/util/thrown.js";
@@ -31,13 +32,17 @@ export class ObservedView {
   readonly #hurry = new AbortController();
   readonly #loop: Promise<void>;
 
-  /** @param acknowledged the highest index that a caller had seen before the opening */
+  /**
+   * @param acknowledged the highest index that a caller had seen before the opening
+   * @param node undefined if the view moves between nodes
+   */
   constructor(
     private readonly parts: Observations,
     private readonly name: string,
     private readonly view: View,
     readonly selected: Selected,
     acknowledged: LogIndex,
+    private readonly node: TestReplica | undefined,
   ) {
     this.#requireIndex("an opening is linearizable", acknowledged);
     this.observe();
@@ -111,8 +116,9 @@ export class ObservedView {
 
   #fail(error: unknown): void {
     this.hasFailed = true;
+    const isWithNode = this.node !== undefined && this.node.raft.status().state !== "running";
     if (error instanceof Violated) this.parts.violations.push(error);
-    else if (!(error instanceof RaftNodeError && error.code === "nodeStopped"))
+    else if (!(isWithNode && error instanceof RaftNodeError && error.code === "nodeStopped"))
       this.#violate("a view ends only with its node", `has failed: ${messageOf(error)}`);
   }
 

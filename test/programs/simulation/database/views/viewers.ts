@@ -8,7 +8,8 @@ import { delay } from "../../../../../src/util/delay.js";
 import { messageOf } from "../../../../../src/util/thrown.js";
 import { type History, Violated } from "../history.js";
 import type { ObservedWorld } from "../observed-world.js";
-import { Links, unlessUnavailable } from "./links.js";
+import { ignoreOutage } from "../outages.js";
+import { Links } from "./links.js";
 import { checkSightings, randomSelection } from "./model.js";
 import { type Observations, ObservedView } from "./observed-view.js";
 
@@ -53,17 +54,16 @@ export class Viewers {
         if (view !== undefined && (view.hasFailed || random.chance(closeShare)))
           view = await this.#close(view);
         if (isLocal && nodes().length === 0) return;
-        if (view === undefined) view = await this.#openOn(isLocal ? nodes() : []).catch(unlessUnavailable);
-        else if (random.chance(0.4)) await view.sync(random.pick([100, 2_500])).catch(unlessUnavailable);
+        if (view === undefined) view = await this.#openOn(isLocal ? nodes() : []).catch(ignoreOutage);
+        else if (random.chance(0.4)) await view.sync(random.pick([100, 2_500])).catch(ignoreOutage);
       };
     });
   }
 
-  /** After the faults, every view must catch up, unless its node or its index may be gone. @throws Violated */
+  /** After the faults, every view must catch up, unless its node is gone. @throws Violated */
   async recover(members: readonly TestReplica[]): Promise<void> {
     for (const [view, node] of this.#open) {
-      if (view.selected.input.rows.index === "sorted" || (node !== undefined && !members.includes(node)))
-        await this.#close(view);
+      if (node !== undefined && !members.includes(node)) await this.#close(view);
       else
         await view.sync(PATIENT_MS).catch((error: unknown) => {
           throw new Violated("views recover without faults", messageOf(error));
@@ -99,7 +99,7 @@ export class Viewers {
     const name = `view ${this.#opened++}`;
     world.note(name, `opened on ${node ? `node ${node.id}` : "any node"}: ${JSON.stringify(selected)}`);
     if (selected.input.rows.index === "sorted") world.count("view of a release's index");
-    const observed = new ObservedView(this.#parts, name, view, selected, acknowledged);
+    const observed = new ObservedView(this.#parts, name, view, selected, acknowledged, node);
     this.#open.set(observed, node);
     return observed;
   }
