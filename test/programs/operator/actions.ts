@@ -226,6 +226,7 @@ export class Actions {
     if (replicas.length === 0 || this.#cluster.isDatabase) return;
     const parent = this.#random.pick(replicas);
     this.#lastGroup += 1n;
+    this.#ledger.parents.set(this.#lastGroup, parent.groupId);
     this.operator.note(`split group ${parent.groupId} into ${this.#lastGroup}`);
     await parent
       .write(`split ${this.#lastGroup}`)
@@ -236,7 +237,7 @@ export class Actions {
     this.#ledger.giveUpGroup(group);
     const args = ["group", "delete", `${group}`, "--confirm", this.#cluster.clusterId];
     const { status } = await this.operator.run(args, this.#disturbance());
-    if (status === 0) this.#ledger.deleted.add(group);
+    if (status === 0) this.#ledger.noteDeletion(group);
   }
 
   async #restoreGroup(): Promise<void> {
@@ -253,7 +254,7 @@ export class Actions {
     this.operator.note(`node ${id} deletes group ${group}`);
     this.#ledger.giveUpGroup(group);
     await host.deleteGroup(group).then(
-      () => this.#ledger.deleted.add(group),
+      () => this.#ledger.noteDeletion(group),
       (error: Error) => this.operator.note(`  ${error.message}`),
     );
   }

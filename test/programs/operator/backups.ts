@@ -37,8 +37,12 @@ export class Backups {
     const begun = common(this.#begun ?? before, before);
     const { status } = await this.operator.run(["snapshot", "save", this.path, "--overwrite"], disturbance);
     // The command warns that it cannot save groups that only unreachable nodes have.
-    const reached = ledger.heldBy(cluster.machines.filter(({ wasTroubled }) => !wasTroubled));
-    const known = common(begun, { ...this.#now(), words: [...reached] });
+    const reached = cluster.machines.filter(({ wasTroubled }) => !wasTroubled);
+    const missed = ledger.wordsAtRisk(cluster.groupsWithoutMemberOn(reached), reached);
+    const known = common(begun, {
+      ...this.#now(),
+      words: ledger.required.filter((word) => !missed.includes(word)),
+    });
     this.#begun = status === 0 ? undefined : begun;
     // A command that was interrupted at its very end has replaced the earlier backup.
     this.#saved = status === 0 ? known : this.#saved && common(this.#saved, known);
@@ -79,7 +83,7 @@ export class Backups {
     ledger.deleted.delete(group);
     replicas.delete(group);
     // The group gets back the words that it has split off since.
-    ledger.mayHaveDuplicates = true;
+    ledger.setBack.push(group);
     const args = ["group", "restore", `${group}`, this.path];
     const { status } = await this.operator.run(args, disturbance);
     if (status !== 0) return;

@@ -6,6 +6,7 @@ import { NodeRemoved } from "../../../src/raft/runtime/errors.js";
 import { isMember, type Membership } from "../../../src/raft/runtime/membership/membership.js";
 import type { Logger } from "../../../src/raft/runtime/ports.js";
 import type { Random } from "../../../src/testing/time/random.js";
+import { isMajorityOfBoth } from "../simulation/invariants/majorities.js";
 import { Machine, type Surroundings } from "./machine.js";
 import type { Replica } from "./replica.js";
 
@@ -83,7 +84,7 @@ export class Cluster implements Surroundings {
     if (machine.isUp) return;
     this.options.note(`start node ${machine.id} at ${machine.address}`);
     await machine.start().catch((error: Error) => {
-      if (!(error instanceof NodeRemoved))
+      if (!(error instanceof NodeRemoved) || this.membersOn([machine]).length > 0)
         throw new Violation(`node ${machine.id} does not start: ${error.message}`);
       machine.isGone = true;
     });
@@ -114,6 +115,20 @@ export class Cluster implements Surroundings {
         return membership !== undefined && isMember(membership, id);
       }),
     );
+  }
+
+  /** Returns the groups that have no majority on these machines. */
+  groupsWithoutMajorityOn(machines: readonly Machine[]): GroupId[] {
+    return [...this.memberships()].flatMap(([group, { voters, votersOutgoing }]) => {
+      const ids = machines.filter((machine) => machine.replicaOf(group) !== undefined).map(({ id }) => id);
+      return isMajorityOfBoth({ voters, votersOutgoing }, new Set(ids)) ? [] : [group];
+    });
+  }
+
+  /** Returns the groups that have no member on these machines. */
+  groupsWithoutMemberOn(machines: readonly Machine[]): GroupId[] {
+    const present = this.membersOn(machines).map(({ groupId }) => groupId);
+    return [...this.memberships().keys()].filter((group) => !present.includes(group));
   }
 
   describe(): string[] {

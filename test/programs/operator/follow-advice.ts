@@ -174,7 +174,7 @@ export class AdviceFollower {
     if (args.includes("NEW-CLUSTER-ID")) values.set("NEW-CLUSTER-ID", [cluster.newClusterId()]);
     if (args.includes("--lost") || (!isReport && !args.includes("--members"))) {
       ledger.keepOnlyWhatIsOn(machines);
-      ledger.mayHaveDuplicates = true;
+      ledger.setBack.push(...cluster.groupsWithoutMajorityOn(machines));
       replicas.clear();
     }
     for (const { folder } of machines) {

@@ -15,10 +15,12 @@ export class Ledger {
   acknowledged = 0;
   /** The groups that the operator has tried to delete. They may or may not exist. */
   doomed = new Set<GroupId>();
-  /** The groups whose deletion has succeeded. */
-  readonly deleted = new Set<GroupId>();
-  /** Set once a recovery may have undone one half of a split. */
-  mayHaveDuplicates = false;
+  /** The groups whose deletion has succeeded, each with the machines that must know of it. */
+  readonly deleted = new Map<GroupId, readonly Machine[]>();
+  /** The groups that a recovery or a restore may have set back to before a split. */
+  readonly setBack: GroupId[] = [];
+  /** The parent of each group that a split may have created. */
+  readonly parents = new Map<GroupId, GroupId>();
   /** The words that must not be lost, if they are acknowledged, and whether they are. */
   readonly #words = new Map<string, boolean>();
   #written = 0;
@@ -42,8 +44,7 @@ export class Ledger {
     const replicas = replica === undefined ? this.writable() : [replica];
     if (replicas.length === 0) return;
     const chosen = this.random.pick(replicas);
-    this.#written += 1;
-    const word = `${chosen.groupId}/${this.#written}`;
+    const word = this.#nextWord(chosen.groupId);
     this.#words.set(word, false);
     const isAcknowledged = await chosen.write(word).then(
       () => true,
@@ -54,21 +55,30 @@ export class Ledger {
     if (this.#words.has(word)) this.#words.set(word, true);
   }
 
-  /** Returns the words that members on these machines have applied. */
-  heldBy(machines: readonly Machine[]): Set<string> {
-    return new Set(this.cluster.membersOn(machines).flatMap((replica) => replica.words()));
+  /** Returns the words that may be in one of these groups, and that no member on these machines has applied. */
+  wordsAtRisk(groups: readonly GroupId[], machines: readonly Machine[]): string[] {
+    const origins = this.#withAncestors(groups);
+    const held = new Set(this.cluster.membersOn(machines).flatMap((replica) => replica.words()));
+    return [...this.#words.keys()].filter((word) => origins.has(originOf(word)) && !held.has(word));
   }
 
-  /** Accepts the loss of the words that none of these machines has. */
-  keepOnlyWhatIsOn(machines: readonly Machine[]): void {
-    const held = this.heldBy(machines);
-    for (const word of this.#words.keys()) if (!held.has(word)) this.#words.delete(word);
+  /** Accepts the loss of the words that none of these machines has, in the groups that have no majority on them. */
+  keepOnlyWhatIsOn(
+    machines: readonly Machine[],
+    groups = this.cluster.groupsWithoutMajorityOn(machines),
+  ): void {
+    for (const word of this.wordsAtRisk(groups, machines)) this.#words.delete(word);
+  }
+
+  noteDeletion(id: GroupId): void {
+    const informed = this.cluster.running.filter(({ isEndpoint, wasTroubled }) => isEndpoint && !wasTroubled);
+    this.deleted.set(id, informed);
   }
 
   /** Accepts the loss of a group. A replica that lags may have words that have moved on, or lack some that are about to arrive. */
   giveUpGroup(id: GroupId): void {
     this.doomed.add(id);
-    this.keepOnlyWhatIsOn(this.cluster.machines);
+    this.keepOnlyWhatIsOn(this.cluster.machines, [id]);
     for (const machine of this.cluster.machines)
       for (const word of machine.replicaOf(id)?.words() ?? []) this.#words.delete(word);
   }
@@ -93,14 +103,15 @@ export class Ledger {
     return new Map([...newest].flatMap(([group, words]) => words.map((word) => [word, group] as const)));
   }
 
-  /** Reads all groups of a cluster that `doctor` calls healthy. @throws Violation */
+  /** Writes and reads all groups of a cluster that `doctor` calls healthy. @throws Violation */
   async check(): Promise<void> {
     const { required } = this;
     const found = new Map<string, GroupId>();
     for (const group of new Set(this.writable().map(({ groupId }) => groupId))) {
       for (const word of await this.#read(group)) {
         const other = found.get(word);
-        if (other !== undefined && !this.mayHaveDuplicates)
+        const mayBeInBoth = other !== group && this.#withAncestors(this.setBack).has(originOf(word));
+        if (other !== undefined && !mayBeInBoth)
           throw new Violation(`the word ${word} is in groups ${other} and ${group}`);
         found.set(word, group);
       }
@@ -110,6 +121,7 @@ export class Ledger {
       const left = host?.groups().find((group) => this.deleted.has(group.id));
       if (left !== undefined) throw new Violation(`node ${id} still has the deleted group ${left.id}`);
     }
+    if (this.cluster.fatal !== undefined) throw this.cluster.fatal;
     const lost = required.filter((word) => !found.has(word));
     if (lost.length > 0) throw new Violation(`acknowledged writes are lost: ${lost.join(" ")}`);
   }
@@ -119,12 +131,29 @@ export class Ledger {
     for (let attempt = 0; attempt < READ_ATTEMPTS; attempt += 1) {
       const replica = this.random.pick(this.writable().filter(({ groupId }) => groupId === group));
       try {
+        await replica.write(this.#nextWord(group));
         return await replica.read();
       } catch (error) {
         failure = error;
         await sleep(1_000);
       }
     }
-    throw new Violation(`doctor finds no problem, but group ${group} cannot be read: ${failure}`);
+    throw new Violation(`doctor finds no problem, but group ${group} does not serve: ${failure}`);
   }
+
+  #withAncestors(groups: readonly GroupId[]): Set<GroupId> {
+    const all = new Set(groups);
+    for (const group of all) all.add(this.parents.get(group) ?? group);
+    return all;
+  }
+
+  #nextWord(group: GroupId): string {
+    this.#written += 1;
+    return `${group}/${this.#written}`;
+  }
+}
+
+/** Returns the group to which a word was written. */
+function originOf(word: string): GroupId {
+  return BigInt(word.slice(0, word.indexOf("/")));
 }

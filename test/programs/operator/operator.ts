@@ -61,11 +61,11 @@ export class Operator {
     if (command === "set") this.replicas.clear();
     if (result.status !== 0) return result;
     // A command cannot know of a group whose members are all out of reach, and then says to keep the folder.
-    const seen = cluster.membersOn(
+    const unseen = cluster.groupsWithoutMemberOn(
       cluster.machines.filter(({ wasTroubled, isEndpoint }) => isEndpoint && !wasTroubled),
     );
     for (const [group, after] of cluster.memberships()) {
-      if (this.ledger.doomed.has(group) || seen.every(({ groupId }) => groupId !== group)) continue;
+      if (this.ledger.doomed.has(group) || unseen.includes(group)) continue;
       const missed = missedGoal({
         args,
         group,
@@ -85,13 +85,16 @@ export class Operator {
     return result;
   }
 
-  /** Destroys a machine, and accepts the loss of what only it had. */
+  /** Destroys a machine, and accepts the loss of what only it had in a group that has no majority without it. */
   async lose(machine: Machine): Promise<void> {
     this.note(`lose node ${machine.id}`);
-    await this.cluster.giveUp(machine);
-    this.ledger.keepOnlyWhatIsOn(this.cluster.machines);
+    const { cluster, ledger } = this;
+    await machine.stop(true);
+    ledger.keepOnlyWhatIsOn(cluster.machines.filter((other) => other !== machine));
+    await cluster.giveUp(machine);
     // It may have been the only one that knew of a deletion.
-    this.ledger.deleted.clear();
+    for (const [group, informed] of ledger.deleted)
+      if (informed.every(({ isGone }) => isGone)) ledger.deleted.delete(group);
   }
 
   #retire(machine: Machine): Promise<void> {
