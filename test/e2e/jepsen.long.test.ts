@@ -29,7 +29,6 @@ test.skipIf(!canFindOwners()).each(SEEDS)(
       log: (line) => story.push(line),
     });
     expect(report.problems, `seed ${seed}:\n${story.join("\n")}`).toEqual([]);
-    expect(report.undecided).toBe(0);
     expect(report.acknowledged, JSON.stringify(report, null, 1)).toBeGreaterThan(0);
   },
   Math.max(...SEEDS.map(secondsOf)) * 1_000 + RECOVERY_MS,

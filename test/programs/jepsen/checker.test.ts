@@ -7,7 +7,7 @@ import { Record, type WatchRecord } from "./record.js";
 
 function watch(name: string, changes: readonly (readonly [string, string])[]): WatchRecord {
   const byRevision = new Map(changes.map(([key, value], at) => [BigInt(at + 1), [{ key, value }]] as const));
-  return { name, byRevision, upTo: BigInt(changes.length), gaps: [] };
+  return { name, byRevision, upTo: BigInt(changes.length) };
 }
 
 const HISTORY = [
@@ -63,12 +63,10 @@ test("detects an acknowledged write that is missing at its revision", () => {
   expect(problemsOf(record)).toContain("register/c=lost was acknowledged at revision 2, which contains");
 });
 
-test("detects a revision that a watcher missed, unless it was compacted", () => {
+test("detects a revision that a watcher missed", () => {
   const record = sound();
   record.watches[0]?.byRevision.delete(2n);
   expect(problemsOf(record)).toBe("first missed revision 2 but received later ones up to 3");
-  record.watches[0]?.gaps.push({ after: 1n, until: 2n });
-  expect(problemsOf(record)).toBe("");
 });
 
 test("detects watchers that disagree", () => {

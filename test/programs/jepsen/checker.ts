@@ -14,8 +14,6 @@ export interface CheckResult {
   readonly problems: readonly string[];
   readonly keys: number;
   readonly calls: number;
-  /** The number of keys whose history could not be searched completely. */
-  readonly undecided: number;
   readonly acknowledged: number;
   readonly watchedRevisions: number;
 }
@@ -23,13 +21,13 @@ export interface CheckResult {
 const SHOWN = 5;
 
 export function checkRecord(record: Record, finals: readonly FinalState[]): CheckResult {
-  let undecided = 0;
   let calls = 0;
   const problems = [...record.problems];
   for (const [key, history] of record.calls) {
     calls += history.length;
     const verdict = checkRegister(history);
-    if (verdict.kind === "undecided") undecided += 1;
+    if (verdict.kind === "undecided")
+      problems.push(`the calls on ${key} have too many possible orders to check`);
     if (verdict.kind === "violation") {
       const story = [...verdict.longest, ...verdict.stuck].map(describeCall).join("\n    ");
       problems.push(
@@ -44,7 +42,6 @@ export function checkRecord(record: Record, finals: readonly FinalState[]): Chec
     problems,
     keys: record.calls.size,
     calls,
-    undecided,
     acknowledged: record.acknowledged.length,
     watchedRevisions: truth.size,
   };
@@ -79,11 +76,10 @@ function show(changes: readonly SeenChange[]): string {
 }
 
 /** Every revision changes something, so a watcher of all keys must see each one. */
-function gapsIn({ name, byRevision, upTo, gaps }: WatchRecord): readonly string[] {
+function gapsIn({ name, byRevision, upTo }: WatchRecord): readonly string[] {
   const problems: string[] = [];
   for (let revision = 1n; revision <= upTo && problems.length < SHOWN; revision += 1n) {
     if (byRevision.has(revision)) continue;
-    if (gaps.some(({ after, until }) => revision > after && revision <= until)) continue;
     problems.push(`${name} missed revision ${revision} but received later ones up to ${upTo}`);
   }
   return problems;
@@ -142,10 +138,7 @@ function notReplayed(
 ): readonly string[] {
   const replayed = new Map<string, string>();
   for (let revision = 1n; revision <= final.revision; revision += 1n) {
-    const changes = truth.get(revision);
-    // Every watcher was notified of this gap, so there is nothing to compare with.
-    if (changes === undefined) return [];
-    for (const { key, value } of changes) {
+    for (const { key, value } of truth.get(revision) ?? []) {
       if (value === undefined) replayed.delete(key);
       else replayed.set(key, value);
     }

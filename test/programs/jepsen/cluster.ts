@@ -32,6 +32,8 @@ export interface ClusterOptions {
 
 export class Cluster {
   readonly members = new Map<number, Member>();
+  /** The members that have left, whose logs remain. */
+  readonly dismissed: Member[] = [];
   readonly links: Links;
   readonly names: Names;
   readonly #restoreLookups: () => void;
@@ -83,6 +85,7 @@ export class Cluster {
   /** Kills a member that has left and deletes its folder. */
   async dismiss(member: Member): Promise<void> {
     this.members.delete(member.id);
+    this.dismissed.push(member);
     await member.kill();
     member.removeFolder();
   }

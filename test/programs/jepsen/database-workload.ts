@@ -12,6 +12,7 @@ import {
   postJson,
   type RegisterClient,
   reasonFrom,
+  recordFailure,
 } from "./register-client.js";
 import { ACCOUNTS, Keys, MONEY_PER_ACCOUNT, type WorkerContext, workOnRegisters } from "./workers.js";
 import { CALL_DEADLINE_MS, stickyMember, type Workload } from "./workload.js";
@@ -77,7 +78,7 @@ export class DatabaseWorkload implements Workload {
 
   /** Each request resumes the feed on another node, which may have restarted or installed a snapshot. */
   async watch(name: string, { record, stop, pause }: WorkerContext): Promise<void> {
-    const watch: WatchRecord = { name, byRevision: new Map(), upTo: 0n, gaps: [] };
+    const watch: WatchRecord = { name, byRevision: new Map(), upTo: 0n };
     record.watches.push(watch);
     for (let after = 0; !stop.aborted; await pause(100)) {
       try {
@@ -89,7 +90,7 @@ export class DatabaseWorkload implements Workload {
           after = index;
         }
       } catch (error) {
-        record.count(`watch: ${reasonFrom(error)}`);
+        recordFailure(record, "watch", error);
       }
     }
   }
@@ -125,7 +126,7 @@ export class DatabaseWorkload implements Workload {
         ]);
         record.count("transfers");
       } catch (error) {
-        record.count(`accounts: ${reasonFrom(error)}`);
+        recordFailure(record, "accounts", error);
       }
     }
   }

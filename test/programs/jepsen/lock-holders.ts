@@ -3,7 +3,7 @@
 
 import type { PlacementClient } from "../../../src/client/store/client.js";
 import type { Lock } from "../../../src/client/store/lock.js";
-import { reasonFrom } from "./register-client.js";
+import { recordFailure } from "./register-client.js";
 import type { WorkerContext } from "./workers.js";
 
 const LOCK = "lock";
@@ -44,7 +44,7 @@ export async function holdLocks(
       if (random.chance(0.7)) await lock.release();
       else lock.lease.abandon();
     } catch (error) {
-      if (!stop.aborted) record.count(`lock: ${reasonFrom(error)}`);
+      if (!stop.aborted) recordFailure(record, "lock", error);
     }
     await pause(random.between(5, 100));
   }
@@ -62,7 +62,7 @@ async function useLock(
         record.problem(`${lock.key} was deleted although its lease has ${lock.lease.remainingMs} ms left`);
       }
     } catch (error) {
-      record.count(`lock: ${reasonFrom(error)}`);
+      recordFailure(record, "lock", error);
     }
     await pause(random.between(10, 300));
   }

@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process";
-import { mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { shimEnvironment } from "../../raft/storage/power-cut.js";
@@ -32,6 +32,10 @@ export interface MemberOptions {
 export type MemberState = "down" | "up" | "frozen";
 
 const STOP_MS = 15_000;
+/** The time that the manual asks supervisors to allow for a stop. */
+const MAX_STOP_MS = 35_000;
+const REMOVED = /was removed .* must not start again/;
+const DISK_FULL = /a write failed/;
 const FILE_BLOCK_BYTES = 512;
 const SLOW_FLUSH_MS = 200;
 
@@ -109,6 +113,7 @@ export class Member {
       SHIM_ARM: this.#slowFile,
       SHIM_SLOW_MS: `${SLOW_FLUSH_MS}`,
     };
+    const logBytes = statSync(this.logFile, { throwIfNoEntry: false })?.size ?? 0;
     this.#process = new TestProcess(program, rest, {
       logFile: this.logFile,
       ipc: true,
@@ -122,12 +127,18 @@ export class Member {
     const { child } = this.#process;
     this.state = "up";
     this.isListening = false;
-    this.#isEndForeseen = this.#isLeaving || freeBytes !== undefined;
+    this.#isEndForeseen = false;
     child.on("message", () => {
       this.isListening = true;
     });
-    child.once("exit", () => {
-      if (!this.#isEndForeseen) this.unforeseenEnds += 1;
+    child.once("exit", (status) => {
+      const isExplained = (): boolean => {
+        const output = readFileSync(this.logFile).subarray(logBytes).toString();
+        return (
+          (this.#isLeaving && REMOVED.test(output)) || (freeBytes !== undefined && DISK_FULL.test(output))
+        );
+      };
+      if (!this.#isEndForeseen && !(status === 1 && isExplained())) this.unforeseenEnds += 1;
       this.state = "down";
     });
   }
@@ -138,10 +149,18 @@ export class Member {
   }
 
   /** Stops the node cleanly, and kills it if that takes too long. */
-  async stop(): Promise<void> {
-    const late = setTimeout(() => this.#process?.signal("SIGKILL"), STOP_MS);
+  async stop(limitMs = STOP_MS): Promise<void> {
+    const late = setTimeout(() => this.#process?.signal("SIGKILL"), limitMs);
     await this.#end("SIGTERM");
     clearTimeout(late);
+  }
+
+  /** Stops a node whose disk works. If it has finished its start, it must exit in time, and with 0. */
+  async requireCleanStop(): Promise<void> {
+    const hasStarted = this.state === "up" && this.isListening;
+    await this.stop(MAX_STOP_MS);
+    // A node that is leaving may have been dismissed meanwhile.
+    if (hasStarted && !this.#isLeaving && this.#process?.exit !== 0) this.unforeseenEnds += 1;
   }
 
   freeze(): void {
@@ -187,10 +206,9 @@ export class Member {
     };
   }
 
-  /** Allows the process to exit from now on, as a removed node does by itself. */
+  /** Allows the node to refuse a start from now on, as a removed one does. */
   expectItsEnd(): void {
     this.#isLeaving = true;
-    this.#isEndForeseen = true;
   }
 
   /** Deletes the data of a member that has left permanently. */

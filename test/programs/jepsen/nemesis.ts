@@ -133,7 +133,7 @@ export class Nemesis {
     const { pause, log } = this.context;
     const victims = this.#some(1);
     log("restart", names(victims));
-    await Promise.all(victims.map((victim) => victim.stop()));
+    await Promise.all(victims.map((victim) => victim.requireCleanStop()));
     await pause(300);
     for (const victim of victims) this.#restart(victim);
   }

@@ -22,8 +22,6 @@ export interface WatchRecord {
   readonly byRevision: Map<bigint, readonly SeenChange[]>;
   /** Everything up to here was delivered. */
   upTo: bigint;
-  /** Ranges of revisions that were reported to the watcher as compacted. */
-  readonly gaps: { readonly after: bigint; readonly until: bigint }[];
 }
 
 export class Record {

@@ -7,6 +7,7 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { PlacementError } from "../../../src/client/error.js";
 import type { PlacementClient } from "../../../src/client/store/client.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import type { Record } from "./record.js";
 
 export interface Known {
   readonly value: string | undefined;
@@ -62,6 +63,17 @@ export function reasonFrom(error: unknown): string {
     return error.findDetails(ErrorDetailSchema)[0]?.reason ?? `connect code ${error.code}`;
   }
   return error instanceof JsonCallFailed ? error.reason : String(error);
+}
+
+/** No fault explains these reasons, because the calls are valid and small, and no history is compacted. */
+const WRONG_REASONS = ["invalidArgument", "tooLarge", "compacted", "internal"];
+
+/** Counts a failed call. It is a problem unless a fault can have caused it. */
+export function recordFailure(record: Record, subject: string, error: unknown): void {
+  const reason = reasonFrom(error);
+  record.count(`${subject}: ${reason}`);
+  const isReported = [PlacementError, ConnectError, JsonCallFailed].some((kind) => error instanceof kind);
+  if (!isReported || WRONG_REASONS.includes(reason)) record.problem(`${subject}: ${String(error)}`);
 }
 
 const text = (value: Uint8Array): string => Buffer.from(value).toString("utf8");

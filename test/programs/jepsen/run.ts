@@ -109,7 +109,7 @@ export async function runOnce(options: RunOptions): Promise<Report> {
     await watchersArrive(record, finals);
     watchOver.abort();
     await Promise.all(watchers);
-    const ends = cluster.all.filter(({ unforeseenEnds }) => unforeseenEnds > 0);
+    const ends = [...cluster.all, ...cluster.dismissed].filter(({ unforeseenEnds }) => unforeseenEnds > 0);
     for (const { id, logFile } of ends) record.problem(`node ${id} exited unexpectedly: see ${logFile}`);
     log("checking the history");
     return {
@@ -197,7 +197,7 @@ async function checkDigests(cluster: Cluster, finals: readonly FinalState[], rec
   await dialer.close();
   if (agreeing < finals.length)
     record.problem(`only ${agreeing} of ${finals.length} members have equal digests`);
-  for (const { id, logFile } of cluster.all) {
+  for (const { id, logFile } of [...cluster.all, ...cluster.dismissed]) {
     if (readFileSync(logFile, "utf8").includes("state diff"))
       record.problem(`node ${id} reported a divergence: see ${logFile}`);
   }

@@ -1,13 +1,12 @@
 // The workloads that run during faults: register operations including compare-and-set, transfers between accounts, and watchers
 // of every change.
 
-import { PlacementError } from "../../../src/client/error.js";
 import type { PlacementClient } from "../../../src/client/store/client.js";
 import type { KeyedEntry } from "../../../src/client/store/kv.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Operation } from "../simulation/linearizability.js";
 import type { Record, SeenChange, WatchRecord } from "./record.js";
-import { conclusionFrom, type Known, type RegisterClient, reasonFrom } from "./register-client.js";
+import { conclusionFrom, type Known, type RegisterClient, recordFailure } from "./register-client.js";
 
 /** A key is replaced after this many calls, so its history stays small enough to search. */
 const CALLS_PER_KEY = 150;
@@ -96,7 +95,7 @@ export async function workOnRegisters(
       await (random.chance(0.4) ? read(key) : write(key));
       record.latenciesMs.push(performance.now() - beganMs);
     } catch (error) {
-      record.count(`${client.kind} ${conclusionFrom(error)}: ${reasonFrom(error)}`);
+      recordFailure(record, `${client.kind} ${conclusionFrom(error)}`, error);
       await pause(random.between(20, 200));
     }
     await pause(random.between(2, 30));
@@ -139,7 +138,7 @@ export async function moveMoney(
       });
       record.count(outcome.succeeded ? "transfers" : "transfers that lost a race");
     } catch (error) {
-      record.count(`accounts: ${reasonFrom(error)}`);
+      recordFailure(record, "accounts", error);
       await pause(random.between(20, 200));
     }
     await pause(random.between(5, 60));
@@ -153,13 +152,13 @@ async function readAccounts(client: PlacementClient, limit: number): Promise<rea
   return entries;
 }
 
-/** Records every change from the first revision. After a compaction error, resumes past the gap. */
+/** Records every change from the first revision. A run is too short to outgrow the history. */
 export async function watchEverything(
   name: string,
   client: PlacementClient,
   { record, stop, pause }: WorkerContext,
 ): Promise<void> {
-  const watch: WatchRecord = { name, byRevision: new Map(), upTo: 0n, gaps: [] };
+  const watch: WatchRecord = { name, byRevision: new Map(), upTo: 0n };
   record.watches.push(watch);
   while (!stop.aborted) {
     try {
@@ -180,18 +179,10 @@ export async function watchEverything(
         watch.upTo = revision;
       }
     } catch (error) {
-      record.count(`watch: ${reasonFrom(error)}`);
-      if (error instanceof PlacementError && error.reason === "compacted") await jumpAhead(watch, client);
+      recordFailure(record, "watch", error);
       await pause(100);
     }
   }
-}
-
-async function jumpAhead(watch: WatchRecord, client: PlacementClient): Promise<void> {
-  const { revision } = await client.range({ prefix: "" }, { limit: 1 }).catch(() => ({ revision: 0n }));
-  if (revision <= watch.upTo) return;
-  watch.gaps.push({ after: watch.upTo, until: revision });
-  watch.upTo = revision;
 }
 
 type WatchedChange = Awaited<
