@@ -21,7 +21,7 @@ import {
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { overloaded } from "../../src/raft/runtime/requests/request-errors.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
-import { FaultyNetwork } from "./faulty-network.js";
+import { FaultyNetwork } from "./store/faulty-network.js";
 
 beforeEach(() => {
   vi.useFakeTimers(SIMULATED_TIMERS);

@@ -13,7 +13,7 @@ import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { turnsUntil } from "../store/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
-import { FaultyNetwork } from "./faulty-network.js";
+import { FaultyNetwork } from "./store/faulty-network.js";
 
 beforeEach(() => {
   vi.useFakeTimers(SIMULATED_TIMERS);

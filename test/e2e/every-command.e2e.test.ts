@@ -72,7 +72,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
 
 /** Commands that run until stopped. This test uses `start`; the others have their own test files. */
 const SERVERS = ["start", "cluster", "demo"];
-/** These need a store with users, a damaged group, many groups or a database: see test/cli and test/server/running. */
+/** These need a store with users, a damaged group, many groups or a database: see test/cli and test/server. */
 const ELSEWHERE = [
   "skip-entry",
   "token login",

@@ -37,7 +37,7 @@ import type { WithAddresses } from "../../src/server/process/address-list.js";
 import type { TestReplica } from "../../src/testing.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import type { earlierRelease, machine as leasing } from "./workers.js";
+import type { earlierRelease, machine as leasing } from "./leases/workers.js";
 
 const tables = { rows: table<string, { readonly zone: string; readonly tags: string[] }>() };
 

@@ -24,7 +24,7 @@ import { encodeKey, type TableKey } from "../../../src/machine/tables/table-keys
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runAlone } from "../../e2e/support.js";
-import { first } from "../../machine/releases.js";
+import { first } from "../../machine/command-machines/migration/releases.js";
 import {
   addressesFor,
   refusalOf,

@@ -8,7 +8,7 @@ import * as registry from "../../../examples/database/registry.js";
 import { type ClusterTransportOptions, connectDatabase, type LeaseRun } from "../../../src/client.js";
 import { type EmbedMachineOptions, embedRaftNode, type Machine } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import { machine, workersRelease } from "../../machine/workers.js";
+import { machine, workersRelease } from "../../machine/leases/workers.js";
 import { addressesFor, TICK_MS } from "../../server/services/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

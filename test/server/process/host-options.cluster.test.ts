@@ -21,7 +21,7 @@ import { HostIdentities } from "../../../src/server/process/peers/host-identitie
 import { MAX_DELAY_MS, systemClock } from "../../../src/util/system-clock.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { begin, SELF, start } from "../host.js";
+import { begin, SELF, start } from "../host/host.js";
 
 /** This node is never dialled, because nothing is sent before an election. */
 const OTHER = { id: 2n, address: "127.0.0.1:7002" };

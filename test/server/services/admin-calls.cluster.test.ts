@@ -256,7 +256,7 @@ const CALLS: Readonly<Record<string, AdminCall>> = {
 };
 
 describe("an administrative call", () => {
-  // Skipping involves every member, and reading needs a typed machine, so test/server/running covers them.
+  // Skipping involves every member, and reading needs a typed machine, so test/server covers them.
   test.each(
     RaftAdminService.methods
       .map(({ localName }) => localName)

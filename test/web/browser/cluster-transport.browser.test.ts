@@ -9,7 +9,7 @@ import { embedRaftNode } from "../../../src/index.js";
 import { NODE, oneAddress } from "../../client/database/job-nodes.js";
 import { MINE } from "../../client/database/jobs.js";
 import { startShop, startShopNode } from "../../client/database/shop.js";
-import { machine } from "../../machine/workers.js";
+import { machine } from "../../machine/leases/workers.js";
 import { addressesFor } from "../../server/services/nodes.js";
 import { startWordCluster } from "../../server/services/word-cluster.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";

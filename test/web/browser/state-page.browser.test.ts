@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { defineMachine, embedRaftNode, startRaftHost } from "../../../src/index.js";
-import { jobNodeOptions } from "../../server/running/jobs.js";
+import { jobNodeOptions } from "../../server/jobs.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 
 const open = useBrowser();

@@ -1,0 +1,140 @@
+// Fast failover over real sockets, with a TCP proxy in front of each node. The followers' election timeout is far longer than a
+// test may take, so only evidence from the connections can start an election.
+
+import { connect, createServer, type Server, type Socket } from "node:net";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { embedRaftNode } from "../../src/server/embed-raft-node.js";
+import type { EmbeddedNode } from "../../src/server/embedded-node.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { TextStateMachine } from "../support/text-state-machine.js";
+import { addressesFor } from "./services/nodes.js";
+
+const PATIENT = { deadlineMs: 20_000 };
+const WAIT = { timeout: 20_000 };
+
+class TcpProxy {
+  readonly #sockets = new Set<Socket>();
+  #server: Server | undefined;
+
+  constructor(
+    private readonly address: string,
+    private readonly target: string,
+  ) {}
+
+  start(): Promise<void> {
+    const server = createServer((caller) => {
+      const callee = connect(portOf(this.target), "127.0.0.1");
+      for (const [from, to] of [
+        [caller, callee],
+        [callee, caller],
+      ] as const) {
+        this.#sockets.add(from);
+        from
+          .on("error", () => {})
+          .on("close", () => to.destroy())
+          .pipe(to);
+      }
+    });
+    this.#server = server;
+    return new Promise((resolve) => server.listen(portOf(this.address), "127.0.0.1", resolve));
+  }
+
+  /** Ends all connections and refuses new ones. */
+  stop(): void {
+    this.#server?.close();
+    for (const socket of this.#sockets) socket.destroy();
+    this.#sockets.clear();
+  }
+}
+
+function portOf(address: string): number {
+  return Number(address.split(":")[1]);
+}
+
+/** Fails the node first, so that it does not transfer leadership when it closes. */
+function kill(replica: EmbeddedNode<TextStateMachine>): Promise<void> {
+  replica.node.fail(new Error("killed"));
+  return replica.close();
+}
+
+interface Member {
+  readonly replica: EmbeddedNode<TextStateMachine>;
+  readonly proxy: TcpProxy;
+}
+
+/** Starts three members. The first one leads. */
+async function startMembers(): Promise<{ leader: Member; followers: Member[] }> {
+  const addresses = await addressesFor(6);
+  const members = addresses.slice(0, 3);
+  const [leader, ...followers] = await Promise.all(
+    members.map(async ({ id, address }, at): Promise<Member> => {
+      const listen = addresses[at + 3]?.address ?? "";
+      const proxy = new TcpProxy(address, listen);
+      await proxy.start();
+      onTestFinished(() => proxy.stop());
+      const replica = await embedRaftNode({
+        id,
+        clusterId: "failover",
+        dataDir: temporaryFolder(),
+        listen,
+        advertise: address,
+        members,
+        stateMachine: () => new TextStateMachine(),
+        tickIntervalMs: 20,
+        raft: at === 0 ? { checkQuorum: false } : { electionTick: 100_000 },
+      });
+      onTestFinished(() => kill(replica));
+      return { replica, proxy };
+    }),
+  );
+  if (leader === undefined) throw new Error("there are no members");
+  await vi.waitFor(() => leader.replica.write("before", PATIENT), WAIT);
+  for (const { replica } of followers) await replica.node.readIndex(PATIENT);
+  return { leader, followers };
+}
+
+/** Waits for longer than every follower's first turn in an early election. */
+async function waitForTurns(followers: readonly Member[]): Promise<void> {
+  for (const { replica } of followers) {
+    const until = replica.node.metrics.counters.ticks + 6;
+    await vi.waitFor(() => expect(replica.node.metrics.counters.ticks).toBeGreaterThan(until), WAIT);
+  }
+}
+
+test.each([
+  { behaviour: "closes the connections that it cannot forward", stopsProxy: false },
+  { behaviour: "has stopped too", stopsProxy: true },
+])("a dead leader is replaced at once when its proxy $behaviour", async ({ stopsProxy }) => {
+  const { leader, followers } = await startMembers();
+  await kill(leader.replica);
+  if (stopsProxy) leader.proxy.stop();
+  for (const { replica } of followers) await vi.waitFor(() => replica.write("after", PATIENT), WAIT);
+  expect(followers.filter(({ replica }) => replica.node.isLeader)).toHaveLength(1);
+});
+
+test("a leader is not deposed while its proxy or firewall rejects all connections", async () => {
+  const { leader, followers } = await startMembers();
+  const { term } = leader.replica.node;
+  const leaderChanged = vi.fn();
+  for (const { replica } of followers) replica.node.on("leader", leaderChanged);
+  leader.proxy.stop();
+  await waitForTurns(followers);
+  await leader.proxy.start();
+  await leader.replica.write("after", PATIENT);
+  expect(leaderChanged).not.toHaveBeenCalled();
+  expect(leader.replica.node.term).toBe(term);
+});
+
+test("a leader is not deposed when a proxy between all nodes restarts", async () => {
+  const { leader, followers } = await startMembers();
+  const { term } = leader.replica.node;
+  const proxies = [leader, ...followers].map(({ proxy }) => proxy);
+  for (const proxy of proxies) proxy.stop();
+  for (const { replica } of followers)
+    await vi.waitFor(() => expect(replica.node.leaderId).toBeUndefined(), WAIT);
+  await waitForTurns(followers);
+  await Promise.all(proxies.map((proxy) => proxy.start()));
+  await leader.replica.write("after", PATIENT);
+  await waitForTurns(followers);
+  expect([leader, ...followers].map(({ replica }) => replica.node.term)).toEqual([term, term, term]);
+});

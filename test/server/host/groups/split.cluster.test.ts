@@ -1,0 +1,134 @@
+// Group splits with learners, members that are down, and restarts, on real LMDB and local HTTP/2.
+
+import { mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { runInProcess } from "../../../cli/recorded-output.js";
+import { addressesFor } from "../../services/nodes.js";
+import { type Process, splitIds, start, wordsOf } from "../shards.js";
+
+/** Starts group 1 with the first process as its only voter and the others as learners. */
+async function parentWithLearners(learners: number): Promise<{ voter: Process; others: Process[] }> {
+  const [voter, ...others] = await Promise.all((await addressesFor(1 + learners)).map((at) => start(at)));
+  if (voter === undefined) throw new Error("expected a voter");
+  const parent = await voter.host.createGroup({ id: 1, members: [voter.at] });
+  for (const word of ["a", "z"]) await parent.write(word);
+  for (const { at } of others) await parent.node.addLearner(at.id, at.address);
+  for (const other of others) await expect.poll(() => wordsOf(other)).toEqual([["a", "z"]]);
+  return { voter, others };
+}
+
+test("a split reaches a learner and a member that was down until after compaction", async () => {
+  const { voter, others } = await parentWithLearners(2);
+  const [learner, away] = others;
+  if (learner === undefined || away === undefined) throw new Error("expected two more members");
+  await away.host.close();
+  await voter.host.group(1)?.write("split");
+  expect(voter.host.groups()[1]).toMatchObject({ id: 2n, voters: [1n], learners: [2n, 3n] });
+  await voter.host.group(2)?.write("y");
+  await voter.host.group(1)?.write("b");
+  await voter.host.group(1)?.node.compact();
+  const back = await start(away.at, away.dataDir);
+  for (const each of [voter, learner, back]) {
+    await expect
+      .poll(() => wordsOf(each))
+      .toEqual([
+        ["a", "b"],
+        ["z", "y"],
+      ]);
+  }
+  expect(new Set([voter, learner, back].map(({ host }) => host.groups()[1]?.bootstrapId)).size).toBe(1);
+});
+
+test("a replayed split neither resets the new group nor revives it after removal", async () => {
+  const { voter } = await parentWithLearners(0);
+  await voter.host.group(1)?.write("split");
+  await voter.host.group(2)?.write("y");
+  await voter.host.close();
+  const again = await start(voter.at, voter.dataDir);
+  await expect.poll(() => wordsOf(again)).toEqual([["a"], ["z", "y"]]);
+  await again.host.removeGroup(2);
+  await again.host.close();
+  const last = await start(voter.at, voter.dataDir);
+  await last.host.group(1)?.write("b");
+  expect(wordsOf(last)).toEqual([["a", "b"]]);
+});
+
+test("a split that cannot be saved is not acknowledged, and completes after a restart", async () => {
+  const { voter } = await parentWithLearners(0);
+  const obstacle = join(voter.dataDir, "groups", "2");
+  mkdirSync(join(voter.dataDir, "groups"), { recursive: true });
+  writeFileSync(obstacle, "not a folder");
+  await expect(voter.host.group(1)?.write("split")).rejects.toMatchObject({ mayBeApplied: true });
+  await voter.host.close();
+  rmSync(obstacle);
+  const again = await start(voter.at, voter.dataDir);
+  await expect.poll(() => wordsOf(again)).toEqual([["a"], ["z"]]);
+});
+
+test("a split into an empty-started group fails the parent instead of losing state", async () => {
+  const { voter } = await parentWithLearners(0);
+  await (await voter.host.createGroup({ id: 2, members: [voter.at] })).write("unrelated");
+  await expect(voter.host.group(1)?.write("split")).rejects.toThrow(
+    "has already started without an initial state",
+  );
+  expect(voter.host.groups().map(({ state }) => state)).toEqual(["failed", "running"]);
+  const { lines } = await runInProcess("doctor", "--endpoints", voter.at.address);
+  expect(lines.join("\n")).toMatch(
+    /group 1: failed on node 1: the split into group 2 failed.*\n.*repeats the split/,
+  );
+});
+
+test.each(["exists", "was removed"])(
+  "a split into a group that began with another state and %s fails the parent, also after a restart",
+  async (condition) => {
+    const { voter } = await parentWithLearners(0);
+    await voter.host.createGroup({ id: 2, members: [voter.at], state: Buffer.from('["unrelated"]') });
+    if (condition === "was removed") await voter.host.removeGroup(2);
+    await expect(voter.host.group(1)?.write("split")).rejects.toThrow("another group has or had this id");
+    await voter.host.close();
+    const { host } = await start(voter.at, voter.dataDir);
+    await expect.poll(() => host.groups()[0]?.error?.message).toContain("another group has or had this id");
+  },
+);
+
+test("a retried split has no effect, and a second part for the same id fails the parent until the program is corrected", async () => {
+  const { voter } = await parentWithLearners(0);
+  for (const command of ["split", "split", "y"]) await voter.host.group(1)?.write(command);
+  const problem = "an earlier command has given another part to this id";
+  await expect(voter.host.group(1)?.write("split")).rejects.toThrow(problem);
+  await voter.host.close();
+  const { host } = await start(voter.at, voter.dataDir);
+  await expect.poll(() => host.groups()[0]?.error?.message).toContain(problem);
+  await host.close();
+  splitIds.set("y", 3n);
+  onTestFinished(() => splitIds.clear());
+  const corrected = await start(voter.at, voter.dataDir);
+  await expect.poll(() => wordsOf(corrected)).toEqual([["a"], ["z"], ["y"]]);
+});
+
+test("a split into the id of a deleted group that lived on other processes fails the parent", async () => {
+  const [first, second] = await Promise.all((await addressesFor(2)).map((at) => start(at)));
+  if (first === undefined || second === undefined) throw new Error("there are two");
+  const parent = await first.host.createGroup({ id: 1, members: [first.at] });
+  await parent.write("z");
+  await second.host.createGroup({ id: 2, members: [second.at] });
+  await first.host.deleteGroup(2);
+  await expect(parent.write("split")).rejects.toThrow("another group has or had this id");
+});
+
+test("a split outside of a command is rejected", async () => {
+  const { voter } = await parentWithLearners(0);
+  const split = (parent: number, id: number) => () => voter.host.splitGroup({ parent, id, state: [] });
+  expect(split(1, 2)).toThrow("while the group's state machine applies a command");
+  expect(split(1, 1)).toThrow("choose an unused id");
+  expect(split(5, 6)).toThrow("group 5 is not open");
+  expect(voter.host.groups()).toMatchObject([{ id: 1n, state: "running" }]);
+});
+
+test("createGroup with a state but without this process as a member waits to be added", async () => {
+  const { voter } = await parentWithLearners(0);
+  const members = [{ id: 2, address: "127.0.0.1:1" }];
+  const { node } = await voter.host.createGroup({ id: 2, members, state: Buffer.from("[]") });
+  expect(node.membership.voters).toEqual([]);
+});

@@ -1,0 +1,72 @@
+// A process that hosts groups on real files but serves no clients, for tests of its internals.
+
+import { onTestFinished } from "vitest";
+import type { EmbedOptions } from "../../../src/server/embed-options.js";
+import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
+import type { GroupSettings } from "../../../src/server/group/group-options.js";
+import { HostedGroups } from "../../../src/server/host/groups/hosted-groups.js";
+import type { CheckedHostOptions } from "../../../src/server/process/host-options.js";
+import { prepareProcess } from "../../../src/server/process/host-process.js";
+import { checkHostOptions } from "../../../src/server/process/node-options.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
+
+export const SELF = { id: 1n, address: "127.0.0.1:7001" };
+/** The initial state of groups. */
+export const TEXT = "split off";
+
+export function begin(members = [SELF]) {
+  return { members, state: Buffer.from(TEXT) };
+}
+
+export async function start(
+  dataDir = temporaryFolder(),
+  change: Partial<GroupSettings<TextStateMachine>> = {},
+  within = (openAll: () => Promise<void>) => openAll(),
+  ofHost: Partial<CheckedHostOptions> = {},
+) {
+  const machines: TextStateMachine[] = [];
+  const settings: GroupSettings<TextStateMachine> = {
+    stateMachine: () => {
+      const commandFormats = { newest: 1, allowed: 1, allow: () => Buffer.alloc(0) };
+      const machine = Object.assign(new TextStateMachine(), { commandFormats });
+      machines.push(machine);
+      return machine;
+    },
+    tickIntervalMs: 1_000,
+    ...change,
+  };
+  const options = checkHostOptions({ dataDir, id: 1, clusterId: "hosted", listen: "127.0.0.1:0" });
+  const { host, groups } = await prepareProcess(
+    { ...options, ...ofHost },
+    { hasPeers: true, manyGroups: true },
+    async (prepared) => {
+      const hosted = new HostedGroups(prepared, () => settings);
+      await within(() => hosted.openAll());
+      return { host: prepared, groups: hosted };
+    },
+  );
+  onTestFinished(() => groups.close());
+  const textOf = (id: bigint) => groups.find(id)?.open?.group.stateMachine.text;
+  /** Counts the state machines that are still open. */
+  const open = () => machines.filter(({ closed }) => !closed).length;
+  return { dataDir, host, groups, textOf, open };
+}
+
+/** Starts a node that is the only member of its cluster, and closes it with the test. */
+export async function embed(options: Partial<EmbedOptions<TextStateMachine>> = {}) {
+  const embedded = await embedRaftNode({
+    dataDir: options.dataDir ?? temporaryFolder(),
+    id: 1n,
+    clusterId: "embedders",
+    listen: { host: "127.0.0.1", port: 0 },
+    members: [{ id: 1n, address: "127.0.0.1:7001" }],
+    stateMachine: async () => new TextStateMachine(),
+    tickIntervalMs: 20,
+    // A busy machine must not cause a failure.
+    nodeLimits: { defaultDeadlineMs: 60_000 },
+    ...options,
+  });
+  onTestFinished(() => embedded.close());
+  return embedded;
+}

@@ -1,0 +1,104 @@
+// A recovered cluster uses the revisions and log indexes of lost writes again, so nothing may resume there in silence.
+
+import { createClient } from "@connectrpc/connect";
+import { expect, onTestFinished, test } from "vitest";
+import { type RecoverOptions, recoverNode } from "../../src/admin/recovery/recover-node.js";
+import { clusterTransport } from "../../src/client/cluster/node.js";
+import { resumeStream } from "../../src/client/cluster/resume-stream.js";
+import { PlacementClient } from "../../src/client/store/client.js";
+import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { embedRaftNode } from "../../src/index.js";
+import { errorDetail } from "../../src/protocol/connect-errors.js";
+import { startPlacementCenter } from "../../src/store/server.js";
+import { first } from "../machine/command-machines/migration/releases.js";
+import { closeAfterTest } from "../support/teardown.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { addressesFor, type TestAddress } from "./services/nodes.js";
+
+const PATIENT = { deadlineMs: 30_000 };
+const CLUSTER = { clusterId: "c", tickIntervalMs: 20 };
+
+async function startStore(
+  { id, address }: TestAddress,
+  options: { dataDir: string; clusterId?: string; members?: Map<bigint, string> },
+) {
+  const center = await startPlacementCenter({ ...CLUSTER, id, listen: address, ...options });
+  closeAfterTest(center);
+  return center;
+}
+
+/** Returns a watch and a resumed stream of a store with two nodes, which has stopped after both have responded. */
+async function interruptedStreams() {
+  const [survivor, lost] = await addressesFor(2);
+  if (survivor === undefined || lost === undefined) expect.fail("there are two addresses");
+  const members = new Map([survivor, lost].map(({ id, address }) => [id, address]));
+  const dataDir = temporaryFolder();
+  const nodes = await Promise.all([
+    startStore(survivor, { dataDir, members }),
+    startStore(lost, { dataDir: temporaryFolder(), members }),
+  ]);
+  // The nodes must know each other's folders first. A client that knows only the lost one cannot recognise the recovered cluster.
+  for (const { node } of nodes) await expect.poll(() => node.readIndex(PATIENT)).toBeDefined();
+  const endpoints = [...members.values()];
+  const client = new PlacementClient({ endpoints, ...PATIENT });
+  const transport = clusterTransport({ endpoints, ...PATIENT });
+  onTestFinished(() => {
+    transport.close();
+    return client.close();
+  });
+  await client.set("key", "before");
+  const watch = client.watch({ prefix: "" });
+  const metrics = createClient(RaftMetricsService, transport);
+  const stream = resumeStream(metrics.watchMetrics, {}, () => ({}));
+  // A follower may not have applied the write yet, and a watch that has seen no revision may resume anywhere.
+  while ((await watch.next()).value?.revision === 0n);
+  await Promise.all([stream.next(), client.members(), metrics.members({})]);
+  await Promise.all(nodes.map((node) => node.close()));
+  const drain = async (updates: AsyncIterable<unknown>): Promise<void> => {
+    for await (const _ of updates);
+  };
+  const expectEnded = async (): Promise<void> => {
+    await expect(drain(watch)).rejects.toMatchObject({ reason: "compacted" });
+    expect(await drain(stream).catch((error: unknown) => errorDetail(error)?.reason)).toBe("compacted");
+    await client.set("key", "after");
+    await metrics.members({});
+  };
+  return { survivor, lost, dataDir, expectEnded };
+}
+
+test.each<[string, RecoverOptions]>([
+  ["the same cluster id", {}],
+  ["a new cluster id", { newClusterId: "d" }],
+])("streams end after a recovery under %s, and calls continue", async (_, options) => {
+  const { survivor, dataDir, expectEnded } = await interruptedStreams();
+  const { newClusterId: clusterId } = await recoverNode(dataDir, options);
+  await startStore(survivor, { dataDir, clusterId });
+  await expectEnded();
+});
+
+test("streams end at a node that was added after the recovery", async () => {
+  const { survivor, lost, dataDir, expectEnded } = await interruptedStreams();
+  const [{ address } = expect.fail("there is one address")] = await addressesFor(1);
+  await recoverNode(dataDir, { address });
+  await startStore({ ...survivor, address }, { dataDir });
+  const added = { id: 3n, address: lost.address };
+  const operator = new PlacementClient({ endpoints: address, ...PATIENT });
+  onTestFinished(() => operator.close());
+  const { node } = await startStore(added, { dataDir: temporaryFolder() });
+  await operator.addLearner(added.id, added.address);
+  await node.leaderKnown(PATIENT);
+  await expectEnded();
+});
+
+test("a feed does not wait for an index that a recovery has lost", async () => {
+  const [at = expect.fail("there is one address")] = await addressesFor(1);
+  const options = { ...CLUSTER, id: 1, dataDir: temporaryFolder(), members: [at], machine: first };
+  await (await embedRaftNode(options)).close();
+  await recoverNode(options.dataDir, { newClusterId: "d" });
+  await using replica = await embedRaftNode({ ...options, clusterId: "d" });
+  const index = await replica.read(({ appliedIndex }) => appliedIndex, PATIENT);
+  await expect(replica.changes({ after: index + 100n }).next()).rejects.toThrow("was lost");
+  const next = replica.changes({ after: index }).next();
+  await replica.commands.deposit({ name: "ada", amount: 1 }, PATIENT);
+  expect((await next).value?.command).toBe("deposit");
+});

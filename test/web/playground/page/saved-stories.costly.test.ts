@@ -1,0 +1,64 @@
+// A played story survives a reload of its tab.
+
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { Playground } from "../../../../src/web/playground/page/controller.js";
+import { persistStories } from "../../../../src/web/playground/page/saved-stories.js";
+import { readStory } from "../../../../src/web/playground/story/lines.js";
+import { installWindow } from "../../console/support/dom.js";
+
+const STORY = readStory("cluster 1 2 3\nautomatic\nrun ticks=3\ncrash 1", "s");
+
+beforeEach(installWindow);
+afterEach(() => {
+  vi.unstubAllGlobals();
+});
+
+/** Simulates loading the page, and returns the ways to leave it. */
+function load() {
+  const [window, document] = [new EventTarget(), new EventTarget()];
+  vi.stubGlobal("addEventListener", window.addEventListener.bind(window));
+  vi.stubGlobal("document", document);
+  const playground = new Playground();
+  persistStories(playground);
+  return {
+    playground,
+    recent: playground.recent.map(({ title, at, steps }) => [title, at, steps.length]),
+    leave: () => window.dispatchEvent(new Event("pagehide")),
+    hide: () => document.dispatchEvent(new Event("visibilitychange")),
+  };
+}
+
+test.each(["leave", "hide"] as const)("a story can be reopened after a reload: %s", (end) => {
+  const first = load();
+  expect(first.recent).toEqual([]);
+  first.playground.open(STORY, "a story", 2);
+  first[end]();
+  expect(load().recent).toEqual([]);
+  first.playground.do("run");
+  first.playground.goTo(2);
+  first[end]();
+  const second = load();
+  expect(second.recent).toEqual([["a story", 2, 3]]);
+  // A story that is only opened does not replace the saved one.
+  second.playground.open(STORY, undefined);
+  second[end]();
+  expect(load().recent).toEqual([["a story", 2, 3]]);
+  second.playground.do("run");
+  second[end]();
+  expect(load().recent).toEqual([[undefined, 7, 7]]);
+});
+
+test("tolerates invalid or unavailable session storage", () => {
+  for (const text of ["", "{", "7", "[]", '["t","1","run"]', '["t",1,7]', '["t",1,""]', '["t",1,"run ("]']) {
+    sessionStorage.setItem("playground", text);
+    expect(load().recent).toEqual([]);
+  }
+  const refuse = () => {
+    throw new Error("storage is full");
+  };
+  vi.stubGlobal("sessionStorage", { getItem: refuse, setItem: refuse });
+  const page = load();
+  page.playground.open(STORY, undefined);
+  page.playground.do("run");
+  expect(page.leave()).toBe(true);
+});
