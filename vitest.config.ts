@@ -109,7 +109,7 @@ export default defineConfig({
       // Components on real disks and sockets.
       { ...BUILT, ...IN_PROCESS, name: "integration", maxWorkers: 3 },
       // Unit tests that render pages, collect garbage or run large models.
-      { ...IN_PROCESS, name: "costly", maxWorkers: 2 },
+      { globalSetup: BUILT.globalSetup, ...IN_PROCESS, name: "costly", maxWorkers: 2 },
       // Tests that start real nodes, or repeat a costly task many times.
       { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 3 },
       // The command and the examples as processes.

@@ -62,7 +62,7 @@ export const SEARCHES = {
     share: 1,
     count: 12,
     command: (seed) =>
-      `GROUPS_SEED=${seed} COMPACTION_SEED=${seed} ${vitest("group-logs.cluster file-compaction.cluster -t seed")}`,
+      `GROUPS_SEED=${seed} COMPACTION_SEED=${seed} ${vitest("group-logs.costly file-compaction.costly -t seed")}`,
   },
 };
 

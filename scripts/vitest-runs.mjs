@@ -20,9 +20,9 @@ const SHRINKING_TIMEOUT_MS = 10 * 60_000;
 /** A shim injects the faults of these tests. It needs Linux and a C compiler. */
 const DISK_FAULTS = [
   "test/raft/storage/disk-fault.long.test.ts",
-  "test/raft/storage/lmdb/lmdb-durability.cluster.test.ts",
+  "test/raft/storage/lmdb/lmdb-durability.costly.test.ts",
   "test/raft/storage/power-cut.long.test.ts",
-  "test/store/kv/disk/kv-disk-fault.cluster.test.ts",
+  "test/store/kv/disk/kv-disk-fault.costly.test.ts",
 ];
 
 const option = (value) => ({ type: "string", default: String(value) });

@@ -13,7 +13,7 @@ export const PARTS = [
     notMutated: ["src/raft/core/raft/invariants.ts"],
     tests: ["test/raft/core", "test/raft/scenarios"],
     // Starts processes, and does not test the core.
-    notRun: ["test/raft/core/datadriven.test.ts"],
+    notRun: ["test/raft/core/datadriven.integration.test.ts"],
     env: { STORM_SEEDS: "5", PROPERTY_RUNS: "200" },
   },
   {
@@ -21,7 +21,7 @@ export const PARTS = [
     notMutated: [],
     tests: ["test/raft/runtime"],
     // It covers all code, so it would slow down every survivor.
-    notRun: ["test/raft/runtime/storm.cluster.test.ts"],
+    notRun: ["test/raft/runtime/storm.costly.test.ts"],
     minScore: 0.87,
   },
   {
@@ -54,7 +54,7 @@ export const PARTS = [
     ],
     tests: ["test/store/kv"],
     // The first starts processes, and the second needs many runs.
-    notRun: ["test/store/kv/disk", "test/store/kv/tables/kv-wire.integration.test.ts"],
+    notRun: ["test/store/kv/disk", "test/store/kv/tables/kv-wire.test.ts"],
     env: { PROPERTY_RUNS: "15" },
     minScore: 0.86,
   },
@@ -67,16 +67,16 @@ export const PARTS = [
       "src/machine/database/requests/operator-command.ts",
     ],
     tests: [
-      "test/machine/feed/changes.test.ts",
-      "test/machine/commands.test.ts",
-      "test/machine/database/database.test.ts",
+      "test/machine/feed/changes.integration.test.ts",
+      "test/machine/commands.costly.test.ts",
+      "test/machine/database/database.costly.test.ts",
       "test/machine/database/indexes/database-indexes.costly.test.ts",
       "test/machine/database/database-protobuf.costly.test.ts",
-      "test/machine/database/database-recipes.test.ts",
+      "test/machine/database/database-recipes.costly.test.ts",
       "test/machine/database/upkeep/database-upkeep.costly.test.ts",
       "test/machine/move-in/move-in.test.ts",
-      "test/machine/ledger/retries.test.ts",
-      "test/machine/rows.test.ts",
+      "test/machine/ledger/retries.costly.test.ts",
+      "test/machine/rows.integration.test.ts",
       "test/machine/shared-time.costly.test.ts",
     ],
     notRun: [],

@@ -1,4 +1,4 @@
-// Minimal reproductions of bugs that the random storms (test/raft/core/raft/storm.cluster.test.ts) found in this core. raft-rs has the third
+// Minimal reproductions of bugs that the random storms (test/raft/core/raft/storm.costly.test.ts) found in this core. raft-rs has the third
 // to fifth too.
 
 import { describe, expect, test } from "vitest";
