@@ -44,7 +44,11 @@ export const views: Benchmark = {
         }
         // A single turn may coincide with a comparison of states, or with collecting the garbage of the loads.
         for (let turn = 0; turn < turns; turn += 1)
-          await Promise.all(all.map((each) => each.idle(1_000 * idleSeconds)));
+          await Promise.all(all.map((each) => each.idle("idle-cpu", 1_000 * idleSeconds)));
+        await inTurn((each) => each.closeReaders());
+        for (let turn = 0; turn < turns; turn += 1)
+          await Promise.all(all.map((each) => each.idle("idle-cpu-without-brokers", 1_000 * idleSeconds)));
+        await inTurn((each) => each.load("load"));
       });
     if (readers > 0)
       await compare(

@@ -19,6 +19,7 @@ export const UNITS = {
   "unrelated-writes": "1/s",
   "unrelated-rate-kept": "%",
   "idle-cpu": "% of a core",
+  "idle-cpu-without-brokers": "% of a core",
   "elections-before-kill": "count",
   "kill-to-write": "ms",
   "kill-to-current": "ms",
@@ -79,18 +80,22 @@ export class Contender {
   async unrelated(writes: number, moves: number, intervalMs: number): Promise<void> {
     const rate = await this.#unrelatedRate(writes);
     this.#add("delay-after-unrelated", await this.#move(moves, intervalMs));
-    await this.verify();
-    await this.readers.call("close", {});
+    await this.closeReaders();
     await sleep(SETTLING_MS);
     this.#add("unrelated-writes", rate);
     this.#add("unrelated-rate-kept", (100 * rate) / (await this.#unrelatedRate(writes)));
   }
 
-  async idle(forMs: number): Promise<void> {
+  async closeReaders(): Promise<void> {
+    await this.verify();
+    await this.readers.call("close", {});
+  }
+
+  async idle(figure: "idle-cpu" | "idle-cpu-without-brokers", forMs: number): Promise<void> {
     await sleep(QUIET_MS);
     const cpuMs = cpuMsOf(this.servers);
     const elapsedMs = await durationOf(() => sleep(forMs));
-    this.#add("idle-cpu", (100 * (cpuMsOf(this.servers) - cpuMs)) / elapsedMs);
+    this.#add(figure, (100 * (cpuMsOf(this.servers) - cpuMs)) / elapsedMs);
   }
 
   /** A copy counts as current once it has a row that was written after the kill. */
