@@ -21,7 +21,7 @@ import { ensureBuilt } from "./ensure-built.mjs";
 import { REPORT_FLAGS } from "./test-report.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "fee7572e2d7997a77745a6d89d04c2fc1d2bc88b";
+const LAST_RELEASE = "060f63da18c9013d07736bfb4512dbea6d2f4c59";
 
 /** The tests of that commit that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
