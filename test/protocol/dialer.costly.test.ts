@@ -2,7 +2,7 @@
 
 import { EventEmitter, once } from "node:events";
 import { createServer } from "node:http2";
-import { type AddressInfo, connect, createServer as createProxy, type Socket } from "node:net";
+import type { AddressInfo } from "node:net";
 import { fileURLToPath } from "node:url";
 import { Code, createClient, type HandlerContext, type Transport } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
@@ -14,8 +14,8 @@ import { transportLimits } from "../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../src/raft/transport/listeners.js";
 import { callUnary } from "../../src/rpc/dialing/unary.js";
 import { ManualClock } from "../../src/testing.js";
-import { wireTo } from "../raft/transport/support/sockets.js";
 import { freePorts } from "../support/ports.js";
+import { relayTo } from "../support/relay.js";
 import { TestProcess } from "../support/test-process.js";
 
 test("falls back to separate calls if the server has no exchange", async () => {
@@ -135,7 +135,7 @@ test("a large write survives a link that delays the acknowledgement of a PING", 
     shutdownGraceMs: 100,
     routes: (router) => router.service(KvService, { set }),
   });
-  const wire = await wireTo(listener.address.port);
+  const wire = await relayTo(listener.address.port);
   const clock = new ManualClock();
   const dialer = new ConnectDialer({ clock });
   onTestFinished(async () => {
@@ -143,11 +143,11 @@ test("a large write survives a link that delays the acknowledgement of a PING", 
     await Promise.all([dialer.close(), clock.advance(10_000), listener.close()]);
   });
   const request = { key: "k", value: Buffer.alloc(1_000_000) };
-  const transport = dialer.dial(`127.0.0.1:${wire.port}`);
+  const transport = dialer.dial(wire.address);
   const write = callUnary(transport, KvService.method.set, request, { timeoutMs: 60_000 }).catch(String);
   await Promise.all([once(arrived, "set"), clock.advance(0)]);
   await clock.advance(5_000);
-  wire.thaw();
+  wire.resume();
   expect(await write).toMatchObject({ revision: 7n });
 });
 
@@ -209,24 +209,6 @@ test("each call carries the node's current token, unless it has the client's own
   }
 });
 
-/** Proxies connections to a local port and tracks the open ones. */
-async function countingProxy(port: number) {
-  const open = new Set<Socket>();
-  const proxy = createProxy((socket) => {
-    open.add(socket);
-    const onward = connect(port, "127.0.0.1");
-    socket.pipe(onward).pipe(socket);
-    socket.on("error", () => {}).on("close", () => open.delete(socket) && onward.destroy());
-    onward.on("error", () => socket.destroy());
-  });
-  await new Promise<void>((resolve) => proxy.listen(0, "127.0.0.1", resolve));
-  onTestFinished(() => {
-    for (const socket of open) socket.destroy();
-    proxy.close();
-  });
-  return { open, address: `127.0.0.1:${(proxy.address() as AddressInfo).port}` };
-}
-
 describe("connection cleanup", () => {
   const { exists, set } = KvService.method;
   const call = { timeoutMs: 20_000 };
@@ -256,7 +238,7 @@ describe("connection cleanup", () => {
         }),
     });
     onTestFinished(() => listener.close());
-    return countingProxy(listener.address.port);
+    return relayTo(listener.address.port);
   }
 
   test.each(Object.keys(calls))("eviction and close() end the connection after a %s call", async (kind) => {
@@ -266,12 +248,12 @@ describe("connection cleanup", () => {
     const dialer = new ConnectDialer({ maxSessions: 1, limits });
     onTestFinished(() => dialer.close());
     await calls[kind]?.(dialer.dial(one.address));
-    expect(one.open.size).toBeGreaterThan(0);
+    expect(one.connections.size).toBeGreaterThan(0);
     // The dialler keeps only one session.
     await calls[kind]?.(dialer.dial(other.address));
-    await expect.poll(() => one.open.size, { interval: 5 }).toBe(0);
-    expect(other.open.size).toBeGreaterThan(0);
+    await expect.poll(() => one.connections.size, { interval: 5 }).toBe(0);
+    expect(other.connections.size).toBeGreaterThan(0);
     await dialer.close();
-    await expect.poll(() => other.open.size, { interval: 5 }).toBe(0);
+    await expect.poll(() => other.connections.size, { interval: 5 }).toBe(0);
   });
 });

@@ -1,55 +1,18 @@
 // Fast failover over real sockets, with a TCP proxy in front of each node. The followers' election timeout is far longer than a
 // test may take, so only evidence from the connections can start an election.
 
-import { connect, createServer, type Server, type Socket } from "node:net";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { embedRaftNode } from "../../src/server/embed-raft-node.js";
 import type { EmbeddedNode } from "../../src/server/embedded-node.js";
+import { portOf } from "../support/ports.js";
+import type { Relay } from "../support/relay.js";
+import { relayTo } from "../support/relay.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 import { addressesFor } from "./services/nodes.js";
 
 const PATIENT = { deadlineMs: 20_000 };
 const WAIT = { timeout: 20_000 };
-
-class TcpProxy {
-  readonly #sockets = new Set<Socket>();
-  #server: Server | undefined;
-
-  constructor(
-    private readonly address: string,
-    private readonly target: string,
-  ) {}
-
-  start(): Promise<void> {
-    const server = createServer((caller) => {
-      const callee = connect(portOf(this.target), "127.0.0.1");
-      for (const [from, to] of [
-        [caller, callee],
-        [callee, caller],
-      ] as const) {
-        this.#sockets.add(from);
-        from
-          .on("error", () => {})
-          .on("close", () => to.destroy())
-          .pipe(to);
-      }
-    });
-    this.#server = server;
-    return new Promise((resolve) => server.listen(portOf(this.address), "127.0.0.1", resolve));
-  }
-
-  /** Ends all connections and refuses new ones. */
-  stop(): void {
-    this.#server?.close();
-    for (const socket of this.#sockets) socket.destroy();
-    this.#sockets.clear();
-  }
-}
-
-function portOf(address: string): number {
-  return Number(address.split(":")[1]);
-}
 
 /** Fails the node first, so that it does not transfer leadership when it closes. */
 function kill(replica: EmbeddedNode<TextStateMachine>): Promise<void> {
@@ -59,7 +22,7 @@ function kill(replica: EmbeddedNode<TextStateMachine>): Promise<void> {
 
 interface Member {
   readonly replica: EmbeddedNode<TextStateMachine>;
-  readonly proxy: TcpProxy;
+  readonly proxy: Relay;
 }
 
 /** Starts three members. The first one leads. */
@@ -69,9 +32,7 @@ async function startMembers(): Promise<{ leader: Member; followers: Member[] }> 
   const [leader, ...followers] = await Promise.all(
     members.map(async ({ id, address }, at): Promise<Member> => {
       const listen = addresses[at + 3]?.address ?? "";
-      const proxy = new TcpProxy(address, listen);
-      await proxy.start();
-      onTestFinished(() => proxy.stop());
+      const proxy = await relayTo(listen, { port: portOf(address) });
       const replica = await embedRaftNode({
         id,
         clusterId: "failover",
@@ -107,7 +68,7 @@ test.each([
 ])("a dead leader is replaced at once when its proxy $behaviour", async ({ stopsProxy }) => {
   const { leader, followers } = await startMembers();
   await kill(leader.replica);
-  if (stopsProxy) leader.proxy.stop();
+  if (stopsProxy) await leader.proxy.close();
   for (const { replica } of followers) await vi.waitFor(() => replica.write("after", PATIENT), WAIT);
   expect(followers.filter(({ replica }) => replica.node.isLeader)).toHaveLength(1);
 });
@@ -117,9 +78,9 @@ test("a leader is not deposed while its proxy or firewall rejects all connection
   const { term } = leader.replica.node;
   const leaderChanged = vi.fn();
   for (const { replica } of followers) replica.node.on("leader", leaderChanged);
-  leader.proxy.stop();
+  await leader.proxy.close();
   await waitForTurns(followers);
-  await leader.proxy.start();
+  await leader.proxy.reopen();
   await leader.replica.write("after", PATIENT);
   expect(leaderChanged).not.toHaveBeenCalled();
   expect(leader.replica.node.term).toBe(term);
@@ -129,11 +90,11 @@ test("a leader is not deposed when a proxy between all nodes restarts", async ()
   const { leader, followers } = await startMembers();
   const { term } = leader.replica.node;
   const proxies = [leader, ...followers].map(({ proxy }) => proxy);
-  for (const proxy of proxies) proxy.stop();
+  await Promise.all(proxies.map((proxy) => proxy.close()));
   for (const { replica } of followers)
     await vi.waitFor(() => expect(replica.node.leaderId).toBeUndefined(), WAIT);
   await waitForTurns(followers);
-  await Promise.all(proxies.map((proxy) => proxy.start()));
+  await Promise.all(proxies.map((proxy) => proxy.reopen()));
   await leader.replica.write("after", PATIENT);
   await waitForTurns(followers);
   expect([leader, ...followers].map(({ replica }) => replica.node.term)).toEqual([term, term, term]);

@@ -21,6 +21,7 @@ import { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import { findPlacementProblems, startPlacementCenter } from "../../src/store/server.js";
 import { RecordingLogger } from "../raft/transport/support/doubles.js";
 import { addressesFor, refusalOf, transportTo } from "../server/services/nodes.js";
+import { portOf } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
 describe("addresses", () => {
@@ -329,7 +330,7 @@ test("every option reaches its component", async () => {
   const folder = temporaryFolder();
   const tokensFile = join(folder, "tokens.toml");
   writeFileSync(tokensFile, tokenLines(createToken("shop", ["client"])).join("\n"));
-  const port = Number(at.address.split(":")[1]);
+  const port = portOf(at.address);
   const logger = new RecordingLogger();
   const config: Complete = {
     id: 1,

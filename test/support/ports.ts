@@ -20,6 +20,10 @@ export async function freePorts(count: number, step = 1): Promise<number[]> {
   }
 }
 
+export function portOf(address: string): number {
+  return Number(address.split(":").at(-1));
+}
+
 /** Resolves with undefined if another test has reserved the port. */
 function claim(port: number): Promise<Socket | undefined> {
   return new Promise((resolve) => {

@@ -19,6 +19,7 @@ import {
   textOf,
 } from "../../server/host/hosts.js";
 import { addressesFor } from "../../server/services/nodes.js";
+import { portOf } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { runInProcess } from "../recorded-output.js";
 
@@ -106,7 +107,7 @@ test("a recovery is refused while a group that it would change has a majority", 
   await stopAll([second]);
   const unreadable = createServer((socket) => socket.destroy());
   onTestFinished(() => void unreadable.close());
-  await once(unreadable.listen(Number(second.at.address.split(":")[1]), "127.0.0.1"), "listening");
+  await once(unreadable.listen(portOf(second.at.address), "127.0.0.1"), "listening");
   expect(await outcome("--group", "0"), "a node may need TLS").toMatch(/^1: .*node 2 responded/);
 });
 

@@ -33,6 +33,7 @@ import {
   transportTo,
 } from "../../server/services/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
+import { portOf } from "../../support/ports.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { type Ran, runInProcess } from "../recorded-output.js";
@@ -501,10 +502,7 @@ test.each(["its own listener", "a mounted listener"])(
         const place = { id, clusterId: "rows", dataDir: temporaryFolder(), ...listen };
         const host = await startRaftHost({ ...place, machine, group: () => GROUP, logger: SILENT });
         if (isMounted) {
-          const server = await SERVERS.connectNodeAdapter(
-            host.adapterOptions(),
-            Number(address.split(":")[1]),
-          );
+          const server = await SERVERS.connectNodeAdapter(host.adapterOptions(), portOf(address));
           onTestFinished(() => server.close());
         }
         closeAfterTest(host);

@@ -101,7 +101,7 @@ describe.each<[string, WordClusterOptions]>([
       await follower.replica.commands.add("a");
       expect((await stream.next()).value.value).toMatch(/ a$/);
       await follower.replica.commands.add("b");
-      await (fault === "cut" ? leader.link.cut() : leader.replica.close());
+      await (fault === "cut" ? leader.link.close() : leader.replica.close());
       await follower.replica.commands.add("c", { deadlineMs: 60_000 });
       for (const word of [/ b$/, / c$/]) expect((await stream.next()).value.value).toMatch(word);
       await stream.return(undefined);
@@ -182,7 +182,7 @@ test.each<[string, Interceptor, ErrorDetail_Outcome]>([
 
 test("calls skip a dead node, and follow the leader", async () => {
   const { leader, follower, endpoints, runs } = await startWordCluster();
-  follower.link.cut();
+  await follower.link.close();
   const client = clientOf(endpoints);
   const servingNode = () => client.create({ value: "a" }).then(() => runs.at(-1));
   await expect.poll(servingNode).toBe(leader.id);

@@ -1,11 +1,10 @@
 // Cuts streams from a node to a client at arbitrary bytes. A watch must resume without gaps, and a truncated backup must never
 // pass as complete.
 
-import { connect } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
-import { rawServer } from "../../raft/transport/support/sockets.js";
 import { freePorts, TestCluster } from "../../store/cluster.js";
 import { clientOf } from "../../support/client.js";
+import { relayTo } from "../../support/relay.js";
 
 const VALUE_BYTES = 20_000;
 
@@ -16,21 +15,17 @@ const VALUE_BYTES = 20_000;
 async function behindRelay(cuts: readonly number[]) {
   const [port = 0] = await freePorts(1);
   const left = [...cuts];
-  const relay = await rawServer((inbound) => {
-    const outbound = connect(port, "127.0.0.1");
-    let bytes = left.shift() ?? Number.POSITIVE_INFINITY;
-    inbound.pipe(outbound);
-    outbound.on("data", (piece: Buffer) => {
-      inbound.write(piece.subarray(0, bytes));
-      bytes -= piece.length;
-      if (bytes <= 0) inbound.resetAndDestroy();
-    });
-    outbound.on("error", () => inbound.destroy());
-    outbound.on("close", () => inbound.destroy());
-    inbound.on("close", () => outbound.destroy());
+  const { address } = await relayTo(port, {
+    onConnection({ near, far }) {
+      let bytes = left.shift() ?? Number.POSITIVE_INFINITY;
+      far.unpipe(near).resume();
+      far.on("data", (piece: Buffer) => {
+        near.write(piece.subarray(0, bytes));
+        bytes -= piece.length;
+        if (bytes <= 0) near.resetAndDestroy();
+      });
+    },
   });
-  onTestFinished(() => relay.close());
-  const address = `127.0.0.1:${relay.port}`;
   await TestCluster.start(onTestFinished, 1, {
     overrides: { listen: `127.0.0.1:${port}`, members: new Map([[1n, address]]) },
   });

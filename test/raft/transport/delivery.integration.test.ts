@@ -7,13 +7,7 @@ import { DEFAULT_TRANSPORT_LIMITS, type TransportLimits } from "../../../src/raf
 import { listenHttp1 } from "../../../src/raft/transport/listeners.js";
 import { messageBytesBound } from "../../../src/raft/transport/wire/message-size.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage } from "./support/doubles.js";
-import { introduce, startTestNode, type TestNode } from "./support/pair.js";
-
-async function start(...options: Parameters<typeof startTestNode>): Promise<TestNode> {
-  const node = await startTestNode(...options);
-  onTestFinished(() => node.close());
-  return node;
-}
+import { introduce, startTestNode } from "./support/pair.js";
 
 async function startPage(limits: Partial<TransportLimits>): Promise<string> {
   const options = { host: "127.0.0.1", port: 0, routes: () => undefined, logger: new RecordingLogger() };
@@ -24,8 +18,8 @@ async function startPage(limits: Partial<TransportLimits>): Promise<string> {
 
 describe("delivery between two nodes", () => {
   it("delivers appends of mixed sizes in order", async () => {
-    const one = await start({ id: 1n });
-    const two = await start({ id: 2n });
+    const one = await startTestNode({ id: 1n });
+    const two = await startTestNode({ id: 2n });
     introduce(one, two);
     for (let index = 0n; index < 500n; index += 1n) {
       one.transport.send([append(1n, 2n, index, index % 7n === 0n ? 100_000 : 40)]);
@@ -39,8 +33,8 @@ describe("delivery between two nodes", () => {
   });
 
   it("delivers large envelopes intact although their buffers are reused", async () => {
-    const one = await start({ id: 1n });
-    const two = await start({ id: 2n });
+    const one = await startTestNode({ id: 1n });
+    const two = await startTestNode({ id: 2n });
     introduce(one, two);
     for (let index = 0; index < 60; index += 1) {
       const message = append(1n, 2n, BigInt(index), 300_000);
@@ -57,9 +51,9 @@ describe("delivery between two nodes", () => {
   });
 
   it("delivers only within the cluster when its ID is not ASCII", async () => {
-    const one = await start({ id: 1n, clusterId: "Größe 漢字" });
-    const two = await start({ id: 2n, clusterId: "Größe 漢字" });
-    const other = await start({ id: 3n, clusterId: "Größe 漢" });
+    const one = await startTestNode({ id: 1n, clusterId: "Größe 漢字" });
+    const two = await startTestNode({ id: 2n, clusterId: "Größe 漢字" });
+    const other = await startTestNode({ id: 3n, clusterId: "Größe 漢" });
     introduce(one, two, other);
     one.snapshots.bodies.set("s-1", new Uint8Array(100));
     one.transport.send([append(1n, 2n, 1n), snapshotMessage(1n, 2n, "s-1", 100), append(1n, 3n, 1n)]);
@@ -71,8 +65,8 @@ describe("delivery between two nodes", () => {
   it("delivers when every limit is infinite", async () => {
     const names = Object.keys(DEFAULT_TRANSPORT_LIMITS);
     const limits = Object.fromEntries(names.map((name) => [name, Number.POSITIVE_INFINITY]));
-    const one = await start({ id: 1n, limits });
-    const two = await start({ id: 2n, limits });
+    const one = await startTestNode({ id: 1n, limits });
+    const two = await startTestNode({ id: 2n, limits });
     introduce(one, two);
     one.snapshots.bodies.set("s-1", new Uint8Array(100));
     one.transport.send([append(1n, 2n, 1n), heartbeat(1n, 2n), snapshotMessage(1n, 2n, "s-1", 100)]);
@@ -83,8 +77,8 @@ describe("delivery between two nodes", () => {
   });
 
   it("delivers consecutive messages of the maximum size", async () => {
-    const one = await start({ id: 1n });
-    const two = await start({ id: 2n });
+    const one = await startTestNode({ id: 1n });
+    const two = await startTestNode({ id: 2n });
     introduce(one, two);
     one.transport.send([1n, 2n, 3n].map((index) => append(1n, 2n, index, 16_000_000)));
     // Only two of them fit into the queue.
@@ -94,8 +88,8 @@ describe("delivery between two nodes", () => {
 
   it("delivers a command of maxCommandBytes, and rejects an oversized message", async () => {
     const limits = { maxMessageBytes: 100_000, maxEnvelopeBytes: 50_000 };
-    const one = await start({ id: 1n, limits });
-    const two = await start({ id: 2n, limits });
+    const one = await startTestNode({ id: 1n, limits });
+    const two = await startTestNode({ id: 2n, limits });
     introduce(one, two);
     const { maxCommandBytes = 0 } = one.transport;
     expect(maxCommandBytes).toBeGreaterThan(95_000);
@@ -111,8 +105,8 @@ describe("delivery between two nodes", () => {
     [{ maxEnvelopeMessages: 5 }, 5],
     [{ maxEnvelopeBytes: 3 * ONE_BYTES }, 3],
   ])("limits each envelope to %o", async (limits, most) => {
-    const one = await start({ id: 1n, limits });
-    const two = await start({ id: 2n });
+    const one = await startTestNode({ id: 1n, limits });
+    const two = await startTestNode({ id: 2n });
     introduce(one, two);
     one.transport.send(Array.from({ length: 20 }, (_, index) => append(1n, 2n, BigInt(index))));
     await two.inbox.until(({ stepped }) => stepped.length === 20);
@@ -120,8 +114,11 @@ describe("delivery between two nodes", () => {
   });
 
   it("respects maxEnvelopesInFlight", async () => {
-    const one = await start({ id: 1n, limits: { maxEnvelopesInFlight: 2, maxEnvelopeBytes: ONE_BYTES } });
-    const two = await start({ id: 2n });
+    const one = await startTestNode({
+      id: 1n,
+      limits: { maxEnvelopesInFlight: 2, maxEnvelopeBytes: ONE_BYTES },
+    });
+    const two = await startTestNode({ id: 2n });
     introduce(one, two);
     // The limit is 1 until the peer has confirmed that it takes a stream.
     one.transport.send([append(1n, 2n, 0n)]);
@@ -132,8 +129,8 @@ describe("delivery between two nodes", () => {
   });
 
   it("a heartbeat overtakes queued appends", async () => {
-    const one = await start({ id: 1n });
-    const two = await start({ id: 2n });
+    const one = await startTestNode({ id: 1n });
+    const two = await startTestNode({ id: 2n });
     introduce(one, two);
     one.transport.send(Array.from({ length: 200 }, (_, index) => append(1n, 2n, BigInt(index), 100_000)));
     one.transport.send([heartbeat(1n, 2n)]);

@@ -10,10 +10,11 @@ import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
 import type { TransportLimits } from "../../../src/raft/transport/limits.js";
 import { freePorts } from "../../support/ports.js";
+import { rawServer } from "../../support/raw-server.js";
+import { relayTo } from "../../support/relay.js";
 import { append, heartbeat } from "./support/doubles.js";
 import { startTestHost } from "./support/hosts.js";
 import { startTestNode, type TestNode, type TestNodeOptions } from "./support/pair.js";
-import { rawServer, wireTo } from "./support/sockets.js";
 
 // These timeouts are far longer than any test, so that a busy machine cannot trigger them.
 const LIMITS: Partial<TransportLimits> = {
@@ -31,10 +32,8 @@ const SHORT_TIMEOUTS: Partial<TransportLimits> = {
   pingTimeoutMs: 60,
 };
 
-async function start(options: TestNodeOptions): Promise<TestNode> {
-  const node = await startTestNode({ ...options, limits: { ...LIMITS, ...options.limits } });
-  onTestFinished(() => node.close());
-  return node;
+function start(options: TestNodeOptions): Promise<TestNode> {
+  return startTestNode({ ...options, limits: { ...LIMITS, ...options.limits } });
 }
 
 function pointAt(node: TestNode, port: number): void {
@@ -117,8 +116,7 @@ describe("classification of failed envelopes", () => {
 
   it("reset: the connection is reset during the call", async () => {
     const one = await start({ id: 1n });
-    const wire = await wireTo(await unaryServerThat(() => wire.cut()));
-    onTestFinished(() => wire.close());
+    const wire = await relayTo(await unaryServerThat(() => wire.cut()));
     pointAt(one, wire.port);
     const [failure] = await classAfterSending(one);
     // A reset that the kernel delivers as an end of stream counts as killed.
@@ -140,13 +138,12 @@ describe("classification of failed envelopes", () => {
   it("frozen: the peer stalls during a call, and delivery resumes when it recovers", async () => {
     const one = await start({ id: 1n, limits: SHORT_TIMEOUTS });
     const two = await start({ id: 2n });
-    const wire = await wireTo(two.listener.address.port);
-    onTestFinished(() => wire.close());
+    const wire = await relayTo(two.listener.address.port);
     pointAt(one, wire.port);
     await sendUntilTaken(one, two, 1n);
     wire.freeze();
     expect(await classAfterSending(one)).toEqual(["frozen"]);
-    wire.thaw();
+    wire.resume();
     await sendUntilTaken(one, two, 2n);
     expect(one.transport.metrics().peers[0]?.connected).toBe(true);
   });
@@ -154,8 +151,7 @@ describe("classification of failed envelopes", () => {
   it("frozen: a half-open connection is replaced by a new one", async () => {
     const one = await start({ id: 1n, limits: SHORT_TIMEOUTS });
     const two = await start({ id: 2n });
-    const wire = await wireTo(two.listener.address.port);
-    onTestFinished(() => wire.close());
+    const wire = await relayTo(two.listener.address.port);
     pointAt(one, wire.port);
     await sendUntilTaken(one, two, 1n);
     const before = wire.accepted();
@@ -239,7 +235,6 @@ describe("an unresponsive peer", () => {
   it("queued appends stay within the limit, and drops are reported", async () => {
     const one = await start({ id: 1n, limits: { maxQueuedAppendBytes: 50_000 } });
     const frozen = await rawServer();
-    onTestFinished(() => frozen.close());
     pointAt(one, frozen.port);
     for (let index = 0n; index < 1_000n; index += 1n) one.transport.send([append(1n, 2n, index, 1_000)]);
     const [stats] = one.transport.metrics().peers;
@@ -253,8 +248,7 @@ describe("an unresponsive peer", () => {
     const limits = { maxQueuedHeartbeats: 3, maxQueuedControlMessages: 10 };
     const one = await start({ id: 1n, limits });
     const two = await start({ id: 2n });
-    const wire = await wireTo(two.listener.address.port);
-    onTestFinished(() => wire.close());
+    const wire = await relayTo(two.listener.address.port);
     wire.freeze();
     pointAt(one, wire.port);
     one.transport.send([heartbeat(1n, 2n, 0n)]);
@@ -266,7 +260,7 @@ describe("an unresponsive peer", () => {
     expect(stats?.queued).toBe(10);
     expect(stats?.lostHeartbeats).toBe(17);
     expect(one.transport.metrics().lostHeartbeats).toBe(17);
-    wire.thaw();
+    wire.resume();
     await two.inbox.until((inbox) => inbox.stepped.length === 11);
     const responses = two.inbox.stepped.filter(
       (message) => message.msgType === MessageType.MsgAppendResponse,
@@ -310,7 +304,6 @@ describe("an unresponsive peer", () => {
 
   it("heartbeats and liveness probes bypass a stalled append", async () => {
     const one = await startTestHost(1n, { limits: { closeGraceMs: 50, envelopeDeadlineMs: 600_000 } });
-    onTestFinished(() => one.close());
     const received: number[] = [];
     let isStuck = false;
     const port = await unaryServerThat((stream) => {

@@ -7,9 +7,9 @@ import type { GroupId } from "../../../src/raft/core/types.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { Clock } from "../../../src/raft/runtime/ports.js";
 import { propertyRuns } from "../../support/property.js";
+import { relayTo } from "../../support/relay.js";
 import { append, heartbeat, snapshotMessage, systemClock } from "./support/doubles.js";
 import { startTestHost, type TestGroup, type TestHost } from "./support/hosts.js";
-import { wireTo } from "./support/sockets.js";
 
 const hosts: TestHost[] = [];
 afterEach(async () => {
@@ -155,9 +155,9 @@ it("messages are never duplicated or reordered, and losses are reported", async 
   const property = fc.asyncProperty(fc.array(fault, { minLength: 20, maxLength: 40 }), async (steps) => {
     const limits = { backoffMinMs: 1, backoffMaxMs: 2 };
     const [one, two] = [await startTestHost(1n, { limits }), await startTestHost(2n)];
-    const wire = await wireTo(Number(two.address.split(":")[1]));
+    const wire = await relayTo(two.address);
     hosts.push(one, two);
-    const addresses = new Map([[2n, `127.0.0.1:${wire.port}`]]);
+    const addresses = new Map([[2n, wire.address]]);
     const groups = new Map(
       [1n, 2n, 3n].map((id) => [
         id,

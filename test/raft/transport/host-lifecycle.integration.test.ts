@@ -1,6 +1,5 @@
 // Tests a host and its groups from opening to closing: validation, which addresses are trusted, and what closing waits for.
 
-import { connect, type Socket } from "node:net";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { createConnectTransport } from "../../../src/raft/connect-transport.js";
 import type { NodeId } from "../../../src/raft/core/types.js";
@@ -11,11 +10,11 @@ import {
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
+import { relayTo } from "../../support/relay.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage } from "./support/doubles.js";
 import { startTestHost } from "./support/hosts.js";
 import { startManualPeer } from "./support/manual-peer.js";
 import { LONG_TIMEOUTS } from "./support/pair.js";
-import { rawServer } from "./support/sockets.js";
 import { expectSoon, gate, stateOf } from "./support/waiting.js";
 
 const GRACE_MS = 700;
@@ -40,23 +39,11 @@ function open(options: Partial<HostTransportOptions> = {}) {
   return { clock, logger, host, group, two: () => host.metrics().peers[0] };
 }
 
-/** Starts node 2 with group 7 behind a proxy that tracks its connections, and drops new ones while it is shut. */
+/** Starts node 2 with group 7 behind a proxy. */
 async function behindProxy() {
   const two = await startTestHost(2n, { receiving: { learnAddress: undefined } });
-  onTestFinished(() => two.close());
-  const proxy = { isShut: false, sockets: new Set<Socket>() };
-  const server = await rawServer((socket) => {
-    if (proxy.isShut) return void socket.destroy();
-    const inner = connect(Number(two.address.split(":")[1]), "127.0.0.1").on("error", () => undefined);
-    proxy.sockets.add(socket);
-    socket.once("close", () => {
-      proxy.sockets.delete(socket);
-      inner.destroy();
-    });
-    socket.pipe(inner).pipe(socket);
-  });
-  onTestFinished(() => server.close());
-  return { proxy, there: two.group(7n), address: `127.0.0.1:${server.port}`, dials: server.accepted };
+  const proxy = await relayTo(two.address);
+  return { proxy, there: two.group(7n), address: proxy.address, dials: proxy.accepted };
 }
 
 describe("addresses", () => {
@@ -234,8 +221,8 @@ describe("a peer", () => {
     const { clock, proxy, two } = await watched();
     await clock.advance(250);
     await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { inFlight: 0 } });
-    proxy.isShut = true;
-    for (const socket of proxy.sockets) socket.destroy();
+    proxy.reject();
+    for (const { near } of proxy.connections) near.destroy();
     await expectSoon(clock, two).toMatchObject({ isAlive: false, connected: false });
   });
 
@@ -255,7 +242,7 @@ describe("a peer", () => {
     [0.8, 90],
   ])("is redialled after a random backoff: %d means %i ms", async (chance, waitMs) => {
     const { proxy, address, dials } = await behindProxy();
-    proxy.isShut = true;
+    proxy.reject();
     const { clock, group } = open({ random: () => chance, limits: { backoffMinMs: 100 } });
     const { inbox, transport } = group(7n, address);
     const dialled: number[] = [];
@@ -275,9 +262,9 @@ describe("a peer", () => {
     snapshots.bodies.set("s-1", new Uint8Array(10));
     transport.send([heartbeat(1n, 2n), snapshotMessage(1n, 2n, "s-1", 10)]);
     await expectSoon(clock, () => [there.inbox.stepped.length, inbox.snapshotReports.length]).toEqual([2, 1]);
-    expect(proxy.sockets.size).toBe(2);
+    expect(proxy.connections.size).toBe(2);
     transport.setMembers(new Map());
-    await expectSoon(clock, () => ({ sockets: proxy.sockets.size, timers: clock.timerCount })).toEqual({
+    await expectSoon(clock, () => ({ sockets: proxy.connections.size, timers: clock.timerCount })).toEqual({
       sockets: 0,
       timers: 0,
     });

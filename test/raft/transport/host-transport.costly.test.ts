@@ -1,20 +1,15 @@
 // Many groups share the connections between two hosts without interfering with each other. Uses real HTTP/2.
 
-import { describe, expect, it, onTestFinished } from "vitest";
+import { describe, expect, it } from "vitest";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
-import type { GroupId, NodeId } from "../../../src/raft/core/types.js";
+import type { GroupId } from "../../../src/raft/core/types.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { portOf } from "../../support/ports.js";
+import { relayTo } from "../../support/relay.js";
 import { append, heartbeat, NONE, snapshotMessage } from "./support/doubles.js";
 import { startTestHost, type TestGroup, type TestHost, type TestHostOptions } from "./support/hosts.js";
-import { wireTo } from "./support/sockets.js";
 import { gate } from "./support/waiting.js";
-
-async function start(id: NodeId, options?: TestHostOptions): Promise<TestHost> {
-  const host = await startTestHost(id, options);
-  onTestFinished(() => host.close());
-  return host;
-}
 
 const addressesOf = (...named: readonly TestHost[]) => new Map(named.map(({ id, address }) => [id, address]));
 
@@ -29,8 +24,8 @@ interface Pair {
 const LONG_TIMEOUTS = { closeGraceMs: 60_000, envelopeDeadlineMs: 60_000 };
 
 async function pair(options?: TestHostOptions): Promise<Pair> {
-  const one = await start(1n, { limits: LONG_TIMEOUTS });
-  const two = await start(2n, options);
+  const one = await startTestHost(1n, { limits: LONG_TIMEOUTS });
+  const two = await startTestHost(2n, options);
   return { one, two, group: (id) => [one.group(id, addressesOf(two)), two.group(id, addressesOf(one))] };
 }
 
@@ -127,8 +122,8 @@ describe("messages of several groups", () => {
 
 describe("the queue to a peer", () => {
   it("keeps the newest heartbeats of each group", async () => {
-    const one = await start(1n, { limits: { maxQueuedHeartbeats: 2 } });
-    const two = await start(2n);
+    const one = await startTestHost(1n, { limits: { maxQueuedHeartbeats: 2 } });
+    const two = await startTestHost(2n);
     const groups = [1n, 2n, 3n].map((id) => [one.group(id, addressesOf(two)), two.group(id)] as const);
     for (const [{ transport }] of groups)
       for (const commit of [1n, 2n, 3n, 4n, 5n]) transport.send([heartbeat(1n, 2n, commit)]);
@@ -146,8 +141,8 @@ describe("the queue to a peer", () => {
   });
 
   it("gives each further group less capacity, and notifies a group that gets none", async () => {
-    const one = await start(1n, { limits: { maxQueuedControlMessages: 4 } });
-    const two = await start(2n);
+    const one = await startTestHost(1n, { limits: { maxQueuedControlMessages: 4 } });
+    const two = await startTestHost(2n);
     const groups = [1n, 2n, 3n, 4n].map((id) => [one.group(id, addressesOf(two)), two.group(id)] as const);
     const response = (index: number) =>
       Object.assign(append(1n, 2n, BigInt(index), 0, 0), { msgType: MessageType.MsgAppendResponse });
@@ -170,7 +165,7 @@ describe("the queue to a peer", () => {
 
 describe("peers", () => {
   it("a peer without an address is reported once per group", async () => {
-    const one = await start(1n);
+    const one = await startTestHost(1n);
     const [all, some] = [one.group(1n), one.group(2n)];
     for (const times of [1, 2]) {
       all.transport.send([8n, 9n, 8n].map((id) => heartbeat(1n, id)));
@@ -186,7 +181,7 @@ describe("peers", () => {
   });
 
   it("metrics sort peers by ID, and show liveness only while it is watched", async () => {
-    const [one, two] = [await start(1n), await start(2n)];
+    const [one, two] = [await startTestHost(1n), await startTestHost(2n)];
     const ids = [11n, 9n, 2n, 10n];
     const { transport } = one.group(1n, new Map(ids.map((id) => [id, two.address])));
     transport.send(ids.map((id) => heartbeat(1n, id)));
@@ -234,7 +229,7 @@ describe("a group that is not open", () => {
 
 describe("closing a group", () => {
   it("a group can be reopened only after it has fully closed", async () => {
-    const one = await start(1n);
+    const one = await startTestHost(1n);
     const first = one.group(7n);
     const isOpen = "group 7 is already open";
     expect(() => one.group(7n)).toThrow(isOpen);
@@ -314,7 +309,7 @@ describe("closing a group", () => {
   });
 
   it("removes the addresses that only this group had", async () => {
-    const [one, two, three] = [await start(1n), await start(2n), await start(3n)];
+    const [one, two, three] = [await startTestHost(1n), await startTestHost(2n), await startTestHost(3n)];
     for (const host of [two, three]) host.group(1n);
     const many = one.group(1n, addressesOf(two, three));
     const few = one.group(2n, addressesOf(two));
@@ -427,8 +422,8 @@ describe("snapshots of several groups", () => {
 
 describe("a peer's liveness", () => {
   async function watched(options: TestHostOptions) {
-    const one = await start(1n, options);
-    const two = await start(2n, options);
+    const one = await startTestHost(1n, options);
+    const two = await startTestHost(2n, options);
     one.group(7n, addressesOf(two));
     two.group(7n, addressesOf(one));
     const notifications: string[] = [];
@@ -461,8 +456,8 @@ describe("a peer's liveness", () => {
     await two.close();
     expect(await until(2)).toEqual(["2 alive", "2 lost"]);
     expect(one.transport.metrics().peers).toMatchObject([{ id: 2n, isAlive: false }]);
-    const port = Number(two.address.split(":")[1]);
-    const again = await start(2n, { port, incarnation: "another", sending });
+    const port = portOf(two.address);
+    const again = await startTestHost(2n, { port, incarnation: "another", sending });
     again.group(7n, addressesOf(one));
     again.transport.liveness.watch(() => {});
     expect(await until(3)).toEqual(["2 alive", "2 lost", "2 alive"]);
@@ -471,8 +466,8 @@ describe("a peer's liveness", () => {
 
   it("never probes this host itself, and stops probing after close()", async () => {
     const clock = new ManualClock();
-    const two = await start(2n);
-    const one = await start(1n, { sending: { clock } });
+    const two = await startTestHost(2n);
+    const one = await startTestHost(1n, { sending: { clock } });
     one.group(7n, addressesOf(one, two));
     one.transport.liveness.watch(() => {});
     await clock.settle();
@@ -483,8 +478,8 @@ describe("a peer's liveness", () => {
 
   it("dials no peer if the host closes right after watch()", async () => {
     const clock = new ManualClock();
-    const two = await start(2n);
-    const one = await start(1n, { sending: { clock } });
+    const two = await startTestHost(2n);
+    const one = await startTestHost(1n, { sending: { clock } });
     one.group(7n, addressesOf(one, two));
     one.transport.liveness.watch(() => {});
     await one.close();
@@ -493,27 +488,23 @@ describe("a peer's liveness", () => {
   });
 
   it("a brief disconnection does not count as a loss", async () => {
-    const one = await start(1n, { sending: { electionTimeoutMs: 2_000 } });
-    const two = await start(2n, { sending: { electionTimeoutMs: 2_000 } });
-    const wire = await wireTo(Number(two.address.split(":")[1]));
-    try {
-      one.group(7n, new Map([[2n, `127.0.0.1:${wire.port}`]]));
-      two.group(7n, addressesOf(one));
-      const notifications: boolean[] = [];
-      const alive = new Promise<void>((resolve) => {
-        one.transport.liveness.watch((_, isAlive) => {
-          notifications.push(isAlive);
-          resolve();
-        });
+    const one = await startTestHost(1n, { sending: { electionTimeoutMs: 2_000 } });
+    const two = await startTestHost(2n, { sending: { electionTimeoutMs: 2_000 } });
+    const wire = await relayTo(two.address);
+    one.group(7n, new Map([[2n, wire.address]]));
+    two.group(7n, addressesOf(one));
+    const notifications: boolean[] = [];
+    const alive = new Promise<void>((resolve) => {
+      one.transport.liveness.watch((_, isAlive) => {
+        notifications.push(isAlive);
+        resolve();
       });
-      two.transport.liveness.watch(() => {});
-      await alive;
-      const dials = wire.accepted();
-      wire.cut();
-      while (wire.accepted() === dials) await new Promise((resolve) => setTimeout(resolve, 5));
-      expect(notifications).toEqual([true]);
-    } finally {
-      await wire.close();
-    }
+    });
+    two.transport.liveness.watch(() => {});
+    await alive;
+    const dials = wire.accepted();
+    wire.cut();
+    while (wire.accepted() === dials) await new Promise((resolve) => setTimeout(resolve, 5));
+    expect(notifications).toEqual([true]);
   });
 });

@@ -1,7 +1,7 @@
 // Tests the transport's metrics over real HTTP/2, on both the sending and the receiving side: calls, failures by class, bytes,
 // messages and round trips.
 
-import { describe, expect, it, onTestFinished } from "vitest";
+import { describe, expect, it } from "vitest";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { TransportMetricsView } from "../../../src/raft/transport/transport-metrics.js";
 import { ROUND_TRIP_BOUNDS_MS } from "../../../src/rpc/dialing/rpc-metrics.js";
@@ -11,7 +11,6 @@ import { introduce, startTestNode, type TestNode, type TestNodeOptions } from ".
 async function pair(options: Partial<TestNodeOptions> = {}): Promise<[TestNode, TestNode]> {
   const one = await startTestNode({ id: 1n });
   const two = await startTestNode({ id: 2n, ...options });
-  for (const node of [one, two]) onTestFinished(() => node.close());
   introduce(one, two);
   return [one, two];
 }
@@ -96,7 +95,6 @@ describe("metrics", () => {
       return "it has another data folder";
     };
     const two = await startTestNode({ id: 2n, receiving: { [verify]: reject } });
-    for (const node of [one, two]) onTestFinished(() => node.close());
     introduce(one, two);
     one.transport.send([append(1n, 2n, 1n)]);
     expect((await settled(one)).sendRaftMessage.failures).toEqual({ rejected: 1 });

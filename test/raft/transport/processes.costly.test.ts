@@ -31,9 +31,7 @@ async function startSender(timeoutMs: number): Promise<TestNode> {
     envelopeDeadlineMs: 20_000,
     closeGraceMs: 50,
   };
-  const node = await startTestNode({ id: 1n, limits });
-  onTestFinished(() => node.close());
-  return node;
+  return startTestNode({ id: 1n, limits });
 }
 
 /** Sends an append every few milliseconds until the peer reports one as received. */

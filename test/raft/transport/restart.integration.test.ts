@@ -1,16 +1,13 @@
 // Tests peers that restart on the same or another port, membership changes, and nodes known only by their advertised address.
 
-import { connect } from "node:net";
-import { describe, expect, it, onTestFinished } from "vitest";
+import { describe, expect, it } from "vitest";
+import { relayTo } from "../../support/relay.js";
 import { append, heartbeat, snapshotMessage } from "./support/doubles.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "./support/pair.js";
-import { rawServer, wireTo } from "./support/sockets.js";
 
-async function start(options: TestNodeOptions): Promise<TestNode> {
+function start(options: TestNodeOptions): Promise<TestNode> {
   const limits = { backoffMinMs: 5, backoffMaxMs: 20, closeGraceMs: 50, ...options.limits };
-  const node = await startTestNode({ ...options, limits });
-  onTestFinished(() => node.close());
-  return node;
+  return startTestNode({ ...options, limits });
 }
 
 /** Sends heartbeats until one arrives, as a leader does. */
@@ -28,9 +25,8 @@ describe("a peer that restarts", () => {
     const quiet = { pingIntervalMs: 60_000, envelopeDeadlineMs: 60_000 };
     const one = await start({ id: 1n, limits: quiet });
     const two = await start({ id: 2n });
-    const wire = await wireTo(two.listener.address.port);
-    onTestFinished(() => wire.close());
-    one.transport.setMembers(new Map([[2n, `127.0.0.1:${wire.port}`]]));
+    const wire = await relayTo(two.listener.address.port);
+    one.transport.setMembers(new Map([[2n, wire.address]]));
     two.transport.setMembers(new Map([[1n, one.address]]));
     await sendUntilDelivered(one, two);
     await sendUntilDelivered(two, one);
@@ -44,7 +40,7 @@ describe("a peer that restarts", () => {
     await sendUntilDelivered(successor, one);
     await one.inbox.until((inbox) => inbox.unreachable.includes(2n));
     expect(one.transport.metrics().peers[0]?.failures).toEqual({ killed: 1 });
-    wire.thaw();
+    wire.resume();
     await sendUntilDelivered(one, two);
   });
 
@@ -52,9 +48,8 @@ describe("a peer that restarts", () => {
     const quiet = { pingIntervalMs: 60_000, snapshotStallMs: 60_000 };
     const one = await start({ id: 1n, limits: quiet });
     const two = await start({ id: 2n });
-    const wire = await wireTo(two.listener.address.port);
-    onTestFinished(() => wire.close());
-    one.transport.setMembers(new Map([[2n, `127.0.0.1:${wire.port}`]]));
+    const wire = await relayTo(two.listener.address.port);
+    one.transport.setMembers(new Map([[2n, wire.address]]));
     one.transport.observeIncarnation(2n, "first incarnation");
     for (const name of ["s-1", "s-2"]) one.snapshots.bodies.set(name, new Uint8Array(600_000));
     let hasStarted = false;
@@ -97,20 +92,12 @@ describe("a peer that restarts", () => {
   it("is redialled as soon as it sends a request, despite the backoff", async () => {
     const one = await start({ id: 1n, limits: { backoffMinMs: 60_000, backoffMaxMs: 60_000 } });
     const two = await start({ id: 2n });
-    let isThere = false;
-    const proxy = await rawServer((socket) => {
-      if (!isThere) {
-        socket.destroy();
-        return;
-      }
-      const inner = connect(two.listener.address.port, "127.0.0.1").on("error", () => {});
-      socket.pipe(inner).pipe(socket);
-    });
-    onTestFinished(() => proxy.close());
-    one.transport.setMembers(new Map([[2n, `127.0.0.1:${proxy.port}`]]));
+    const proxy = await relayTo(two.address);
+    proxy.reject();
+    one.transport.setMembers(new Map([[2n, proxy.address]]));
     one.transport.send([heartbeat(1n, 2n)]);
     await one.inbox.until(({ unreachable }) => unreachable.length === 1);
-    isThere = true;
+    proxy.resume();
     two.transport.setMembers(new Map([[1n, one.address]]));
     await sendUntilDelivered(two, one);
     one.transport.send([heartbeat(1n, 2n)]);

@@ -3,7 +3,7 @@
 import { once } from "node:events";
 import { connect as connectTls } from "node:tls";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { describe, expect, it, onTestFinished } from "vitest";
+import { describe, expect, it } from "vitest";
 import { checkConnection } from "../../../src/raft/transport/peers/admission.js";
 import { createAuthority, type Identity } from "./support/certificates.js";
 import { append, snapshotMessage } from "./support/doubles.js";
@@ -12,13 +12,11 @@ import { introduce, startTestNode, type TestNode, type TestNodeOptions } from ".
 const authority = createAuthority("test authority");
 const otherAuthority = createAuthority("another authority");
 
-async function start(options: TestNodeOptions): Promise<TestNode> {
-  const node = await startTestNode({
+function start(options: TestNodeOptions): Promise<TestNode> {
+  return startTestNode({
     ...options,
     limits: { backoffMinMs: 5, backoffMaxMs: 10, closeGraceMs: 50 },
   });
-  onTestFinished(() => node.close());
-  return node;
 }
 
 async function failureOfSending(from: TestNode): Promise<string | undefined> {

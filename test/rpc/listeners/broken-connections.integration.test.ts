@@ -5,7 +5,7 @@ import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
-import { rawServer } from "../../raft/transport/support/sockets.js";
+import { relayTo } from "../../support/relay.js";
 import { type ListenerProtocol, listenForPages, type PageListener } from "../support/listeners.js";
 import { type OpenCall, openOnHttp1, openOnHttp2 } from "../support/protocols.js";
 
@@ -55,13 +55,7 @@ test.each(KINDS)("a listener survives connection resets: %j", async (kind) => {
   const listener = await start(kind);
   /** The client end of each connection to the listener. */
   const ends: Socket[] = [];
-  const relay = await rawServer((client) => {
-    const end = connect(listener.address.port, "127.0.0.1");
-    end.on("error", () => undefined).on("close", () => client.destroy());
-    client.pipe(end).pipe(client);
-    ends.push(end);
-  });
-  onTestFinished(() => relay.close());
+  const relay = await relayTo(listener.address.port, { onConnection: ({ far }) => ends.push(far) });
   for (const bytes of [
     "",
     "P",

@@ -2,15 +2,16 @@
 
 import { once } from "node:events";
 import { createServer, type Http2Server, type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
-import { type AddressInfo, connect } from "node:net";
+import type { AddressInfo } from "node:net";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { Clock } from "../../../src/raft/runtime/ports.js";
 import { Http2Session, type Http2SessionLimits } from "../../../src/rpc/sessions/http2-session.js";
 import { classifyFailure, classifyReset, TransportError } from "../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { systemClock } from "../../raft/transport/support/doubles.js";
-import { rawServer, wireTo } from "../../raft/transport/support/sockets.js";
 import { freePorts } from "../../support/ports.js";
+import { rawServer } from "../../support/raw-server.js";
+import { relayTo } from "../../support/relay.js";
 import { type Frame, FrameSplitter, PREFACE, SETTINGS, Type, uint32 } from "../http2/raw-client.js";
 
 // Timeouts that should never fire are far longer than any test, so that a busy machine changes nothing.
@@ -167,15 +168,8 @@ describe("a session", () => {
 
   it("resets its backoff after the peer responds", async () => {
     const server = await respondingServer();
-    let isOpen = false;
-    const proxy = await rawServer((socket) => {
-      if (!isOpen) {
-        socket.destroy();
-        return;
-      }
-      const inner = connect(server.port, "127.0.0.1").on("error", () => {});
-      socket.pipe(inner).pipe(socket);
-    });
+    const proxy = await relayTo(server.port);
+    proxy.reject();
     cleanups.push(() => proxy.close());
     let nowMs = 0;
     const session = new Http2Session({
@@ -189,9 +183,9 @@ describe("a session", () => {
       await failureKindOf(call(session));
       nowMs += waitMs;
     }
-    isOpen = true;
+    proxy.resume();
     await call(session, 60_000);
-    isOpen = false;
+    proxy.reject();
     for (const each of server.sessions) each.close();
     await expect.poll(() => session.state, { interval: 1 }).toBe("idle");
     const dials = proxy.accepted();
@@ -212,7 +206,7 @@ describe("a session", () => {
   it("keeps pinging after a PING was acknowledged", async () => {
     const clock = new ManualClock();
     const server = await respondingServer();
-    const wire = await wireTo(server.port);
+    const wire = await relayTo(server.port);
     cleanups.push(() => wire.close());
     const session = new Http2Session({
       authority: `http://127.0.0.1:${wire.port}`,
@@ -240,7 +234,7 @@ describe("a session", () => {
     const clock = new ManualClock();
     const options = { responds: true };
     const [server, other] = [await respondingServer(options), await respondingServer(options)];
-    const wire = await wireTo(server.port);
+    const wire = await relayTo(server.port);
     cleanups.push(() => wire.close());
     const authority = `http://127.0.0.1:${wire.port}`;
     const session = new Http2Session({ authority, clock, random: () => 0, limits: LIMITS });
@@ -259,7 +253,7 @@ describe("a session", () => {
   /** Connects a session on manual time, and then blocks its connection. */
   async function blockedSession(carriesUploads: boolean) {
     const clock = new ManualClock();
-    const wire = await wireTo((await respondingServer({ responds: false })).port);
+    const wire = await relayTo((await respondingServer({ responds: false })).port);
     cleanups.push(() => wire.close());
     const authority = `http://127.0.0.1:${wire.port}`;
     const session = new Http2Session({ authority, clock, random: () => 0, limits: LIMITS, carriesUploads });
@@ -333,7 +327,7 @@ describe("a session", () => {
   it("survives immediate retries while PINGs go unanswered", async () => {
     // The scenario in which connect-node's own session manager throws uncaught.
     const server = await respondingServer();
-    const wire = await wireTo(server.port);
+    const wire = await relayTo(server.port);
     cleanups.push(() => wire.close());
     const session = sessionTo(wire.port, { ...SHORT_TIMEOUTS, backoffMinMs: 1, backoffMaxMs: 1 });
     await callUntilResponse(session);

@@ -3,14 +3,15 @@
 import { once } from "node:events";
 import type { Http2Session } from "node:http2";
 import type { Socket } from "node:net";
-import { describe, expect, it, onTestFinished } from "vitest";
+import { describe, expect, it } from "vitest";
 import type { Http2SessionOptions } from "../../../src/rpc/sessions/http2-session.js";
 import { SharedSession } from "../../../src/rpc/sessions/shared-session.js";
 import { EarlierFailure, TransportError } from "../../../src/rpc/transport-errors.js";
-import { rawServer, wireTo } from "../../raft/transport/support/sockets.js";
 import { expectSoon, stateOf } from "../../raft/transport/support/waiting.js";
 import { failureOf } from "../../support/failure.js";
 import { freePorts } from "../../support/ports.js";
+import { rawServer } from "../../support/raw-server.js";
+import { relayTo } from "../../support/relay.js";
 import {
   SESSION_LIMITS as LIMITS,
   type OpenStream,
@@ -32,8 +33,7 @@ async function end({ here, there }: OpenStream): Promise<void> {
 /** Creates a ready session with one open stream. */
 async function open() {
   const server = await scriptedServer();
-  const wire = await wireTo(server.port);
-  onTestFinished(() => wire.close());
+  const wire = await relayTo(server.port);
   let losses = 0;
   const onDisconnect = () => {
     losses += 1;
@@ -49,7 +49,6 @@ async function writing(options: Partial<Http2SessionOptions> = {}) {
   const preface = Buffer.from("000006040000000000000440000000" + "00000408000000000040000000", "hex");
   const sockets: Socket[] = [];
   const server = await rawServer((socket) => sockets.push(socket.pause()) && socket.write(preface));
-  onTestFinished(() => server.close());
   const { clock, session } = sessionWithManualClock(server.port, options);
   const stream = (await session.request("POST", "/any", {})).on("error", () => {});
   stream.write(Buffer.alloc(100 * MIB));
@@ -124,7 +123,7 @@ describe("a session that has received GOAWAY", () => {
       wire.freeze();
       await clock.advance(7 * LIMITS.pingIntervalMs);
       expect(connection.pendingSettingsAck, `round ${round}`).toBe(true);
-      wire.thaw();
+      wire.resume();
       await once(connection, "localSettings");
     }
     expect(stream.here.destroyed).toBe(false);
@@ -154,7 +153,6 @@ describe("a session that has received GOAWAY", () => {
 describe("a connecting session", () => {
   async function dialling(onConnection?: (socket: Socket) => void) {
     const server = await rawServer(onConnection);
-    onTestFinished(() => server.close());
     const losses: string[] = [];
     const { clock, session } = sessionWithManualClock(server.port, {
       onDisconnect: () => losses.push("lost"),
@@ -210,8 +208,7 @@ describe("a connecting session", () => {
 describe("a session on a slow link", () => {
   /** Resolves when the first call has timed out on a connection whose peer has accepted it, and sends nothing. */
   async function overdue() {
-    const wire = await wireTo((await scriptedServer()).port);
-    onTestFinished(() => wire.close());
+    const wire = await relayTo((await scriptedServer()).port);
     wire.freeze();
     const { clock, session } = sessionWithManualClock(wire.port);
     const failure = failureOf(session.maxStreams());
@@ -225,7 +222,7 @@ describe("a session on a slow link", () => {
   it("fails calls at connectTimeoutMs, but completes the connection for their retries", async () => {
     const { wire, clock, session } = await overdue();
     expect(await failureOf(session.maxStreams())).toMatchObject({ failure: "frozen" });
-    wire.thaw();
+    wire.resume();
     await expectSoon(clock, () => session.state).toBe("ready");
     expect([await session.maxStreams(), wire.accepted()]).toEqual([100, 1]);
   });
@@ -233,7 +230,6 @@ describe("a session on a slow link", () => {
   it("races every overdue handshake, however many have failed", async () => {
     const sockets: Socket[] = [];
     const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
-    onTestFinished(() => server.close());
     const { clock, session } = sessionWithManualClock(server.port);
     for (let dials = 1; dials <= 12; dials += 1) {
       session.endBackoff();
@@ -252,7 +248,6 @@ describe("a session on a slow link", () => {
   ])("keeps an overdue handshake, which %s", async (_, winner) => {
     const sockets: Socket[] = [];
     const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
-    onTestFinished(() => server.close());
     const { clock, session } = sessionWithManualClock(server.port);
     const failure = failureOf(session.maxStreams());
     await expectSoon(clock, () => sockets).toHaveLength(1);
@@ -279,7 +274,6 @@ describe("a session on a slow link", () => {
   ])("a call that waits for a slow link succeeds if %s", async (_, { timeouts, reset, open, winner }) => {
     const sockets: Socket[] = [];
     const server = await rawServer((socket) => socket.once("data", () => sockets.push(socket)));
-    onTestFinished(() => server.close());
     const { clock, session } = sessionWithManualClock(server.port, { awaitsSlowHandshake: () => true });
     const openSockets = () => sockets.flatMap(({ destroyed }, at) => (destroyed ? [] : [at]));
     const call = session.maxStreams();
@@ -323,7 +317,7 @@ describe("a silent session with a patient call", () => {
   it("delivers a late response, and is closed then", async () => {
     const { wire, clock, stream, response } = await silent();
     stream.there.respond({ ":status": 200 });
-    wire.thaw();
+    wire.resume();
     expect((await response)[0]).toMatchObject({ ":status": 200 });
     await expectSoon(clock, () => stream.here.destroyed).toBe(true);
     expect(clock.timerCount).toBe(0);
@@ -376,7 +370,7 @@ describe("a ready session", () => {
     const { wire, clock, session } = await open();
     wire.freeze();
     await clock.advance(1.5 * LIMITS.pingIntervalMs);
-    wire.thaw();
+    wire.resume();
     await expectSoon(clock, () => clock.timerCount).toBe(1);
     wire.freeze();
     // The acknowledgement arrived half an interval before the next check.
@@ -406,7 +400,7 @@ describe("a ready session", () => {
         await clock.advance(LIMITS.pingIntervalMs / 2);
       }
       if (outcome !== "is still in flight") {
-        wire.thaw();
+        wire.resume();
         await roundTrip();
       }
       session.notifyResponseByteRead(stream.here);
@@ -517,7 +511,6 @@ describe("a closing session", () => {
 
   it.each(["in use", "drained"])("closes a socket that is %s, although its peer never does", async (use) => {
     const server = await rawServer((socket) => socket.pause().write(EMPTY_SETTINGS));
-    onTestFinished(() => server.close());
     const { clock, session } = sessionWithManualClock(server.port);
     const stream = await session.request("POST", "/any", {});
     const closed = closeOf(stream.session);

@@ -13,6 +13,7 @@ import { runInProcess } from "../../cli/recorded-output.js";
 import { gateOf } from "../../raft/runtime/support.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { type OwnServer, SERVERS } from "../../support/own-servers.js";
+import { portOf } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import {
@@ -32,10 +33,6 @@ import { Topics } from "../services/own-service.js";
 type Options = Partial<EmbedOptions<TextStateMachine>>;
 
 const PATIENT = { deadlineMs: 30_000 };
-
-function portOf({ address }: TestAddress): number {
-  return Number(address.split(":")[1]);
-}
 
 async function closedWithTest(starting: Promise<OwnServer>): Promise<void> {
   const server = await starting;
@@ -66,7 +63,7 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
       addresses.map(async (at) => {
         const own = members.includes(at) ? { members } : {};
         const replica = await unmounted(at, { ...own, routes: topicRoutes, compaction: { keepEntries: 0 } });
-        await closedWithTest(serve(replica.adapterOptions(), portOf(at)));
+        await closedWithTest(serve(replica.adapterOptions(), portOf(at.address)));
         return replica;
       }),
     );
@@ -90,7 +87,7 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
 
   test("the command operates a node with one group", async () => {
     const { at, replica } = await single();
-    await closedWithTest(serve(replica.adapterOptions(), portOf(at)));
+    await closedWithTest(serve(replica.adapterOptions(), portOf(at.address)));
     await replica.write("a", PATIENT);
     const backup = join(temporaryFolder(), "backup");
     for (const command of [["status"], ["member", "list"], ["compact"], ["snapshot", "save", backup]]) {
@@ -116,7 +113,7 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
             tickIntervalMs: TICK_MS,
           }),
         });
-        await closedWithTest(serve(host.adapterOptions({ services: [Topics] }), portOf(at)));
+        await closedWithTest(serve(host.adapterOptions({ services: [Topics] }), portOf(at.address)));
         onTestFinished(() => host.close());
         return host;
       }),
@@ -139,7 +136,7 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
     const tokensFile = join(temporaryFolder(), "tokens.toml");
     writeFileSync(tokensFile, tokenLines(admin).join("\n"));
     const { at, replica } = await single({ access: { tokensFile }, routes: topicRoutes });
-    await closedWithTest(serve(replica.adapterOptions(), portOf(at)));
+    await closedWithTest(serve(replica.adapterOptions(), portOf(at.address)));
     const headers = { authorization: `Bearer ${admin.token}` };
     for (const protocol of PROTOCOLS) {
       const topics = createClient(Topics, transportTo(at, protocol));
@@ -173,7 +170,7 @@ test("the server's own services forward to the leader and keep interceptor error
         topicRoutes(replica)(router);
       };
       const options = { ...raft, routes, interceptors: [translateErrors(replica), refusesAtLeader] };
-      await closedWithTest(SERVERS.connectNodeAdapter(options, portOf(at)));
+      await closedWithTest(SERVERS.connectNodeAdapter(options, portOf(at.address)));
       return replica;
     }),
   );
@@ -193,7 +190,7 @@ test("many calls in flight cause no warning of a listener leak", async () => {
     return gate.then(() => ({}));
   };
   const { at, replica } = await single({ routes: () => (router) => router.service(Topics, { create }) });
-  await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(at)));
+  await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(at.address)));
   const client = createClient(Topics, transportTo(at));
   expect(await Promise.all(Array.from({ length: CALLS }, () => client.create({})))).toHaveLength(CALLS);
 });
@@ -201,7 +198,7 @@ test("many calls in flight cause no warning of a listener leak", async () => {
 test("without `contextValues`, calls fail naming the option, but probes work", async () => {
   const { at, replica } = await single();
   const { routes, fallback } = replica.adapterOptions();
-  await closedWithTest(SERVERS.connectNodeAdapter({ routes, fallback }, portOf(at)));
+  await closedWithTest(SERVERS.connectNodeAdapter({ routes, fallback }, portOf(at.address)));
   const error = await errorOf(createClient(RaftMetricsService, transportTo(at)).metrics({}));
   expect(error.rawMessage).toContain("contextValues");
   const session = connect(`http://${at.address}`);
@@ -221,8 +218,8 @@ test("a node with mutual TLS refuses calls that its server has not verified", as
   const [plain] = await addressesFor(1);
   if (plain === undefined) throw new Error("expected an address");
   const tls = { ...identity, requestCert: true, rejectUnauthorized: false };
-  await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(at), tls));
-  await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(plain)));
+  await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(at.address), tls));
+  await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(plain.address)));
   const call = (nodeOptions: object) => {
     const transport = createConnectTransport({
       baseUrl: `https://${at.address}`,

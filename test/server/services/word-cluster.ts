@@ -1,7 +1,5 @@
 // Three real nodes with a typed machine and an application's service. Clients reach each node through a link that a test can break.
 
-import { once } from "node:events";
-import { connect, createServer, type Socket } from "node:net";
 import type { HandlerContext, ServiceImpl } from "@connectrpc/connect";
 import { expect, onTestFinished } from "vitest";
 import { z } from "zod";
@@ -14,6 +12,7 @@ import {
 } from "../../../src/index.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { freePorts } from "../../support/ports.js";
+import { relayTo } from "../../support/relay.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { addressesFor } from "./nodes.js";
@@ -95,7 +94,12 @@ export async function startWordCluster({
         : undefined;
       onTestFinished(() => server?.close());
       closeAfterTest(replica);
-      return { id, replica, link: await linkTo(server?.port ?? replica.clientsAddress?.port ?? 0) };
+      const [port] = await freePorts(1);
+      return {
+        id,
+        replica,
+        link: await relayTo(server?.port ?? replica.clientsAddress?.port ?? 0, { port }),
+      };
     }),
   );
   await expect.poll(() => nodes.every(({ replica }) => replica.node.leaderId !== undefined)).toBe(true);
@@ -104,31 +108,4 @@ export async function startWordCluster({
   );
   if (leader === undefined || follower === undefined) throw new Error("there are three nodes");
   return { nodes, leader, follower, runs, watches, endpoints: nodes.map(({ link }) => link.address) };
-}
-
-async function linkTo(target: number) {
-  const [port] = await freePorts(1);
-  const sockets: Socket[] = [];
-  let isFrozen = false;
-  const server = createServer({ noDelay: true }, (near) => {
-    const far = connect({ port: target, host: "127.0.0.1", noDelay: true });
-    for (const [from, to] of [
-      [near, far],
-      [far, near],
-    ] as const) {
-      sockets.push(from);
-      from.on("data", (data) => isFrozen || to.write(data));
-      from.on("error", () => {}).on("close", () => to.end());
-    }
-  });
-  await once(server.listen(port, "127.0.0.1"), "listening");
-  const cut = (): void => {
-    server.close();
-    for (const socket of sockets) socket.destroy();
-  };
-  onTestFinished(cut);
-  const freeze = (): void => {
-    isFrozen = true;
-  };
-  return { address: `127.0.0.1:${port}`, cut, freeze };
 }

@@ -18,10 +18,8 @@ import { STREAM_HEADERS } from "../../../../src/rpc/sessions/message-stream.js";
 import { append, heartbeat } from "../support/doubles.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
 
-async function start(options: TestNodeOptions): Promise<TestNode> {
-  const node = await startTestNode({ limits: { backoffMinMs: 5, backoffMaxMs: 10 }, ...options });
-  onTestFinished(() => node.close());
-  return node;
+function start(options: TestNodeOptions): Promise<TestNode> {
+  return startTestNode({ limits: { backoffMinMs: 5, backoffMaxMs: 10 }, ...options });
 }
 
 /** Sends heartbeats until the condition holds. They are spaced out, because a server hangs up after a flood of failed streams. */

@@ -4,7 +4,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
-import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
+import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { ConfChangeV2Schema } from "../../../../src/gen/eraftpb_pb.js";
 import { ErrorDetailSchema, PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import { checkConnection } from "../../../../src/raft/transport/peers/admission.js";
@@ -144,7 +144,6 @@ describe("SendRaftMessage", () => {
       id: 3n,
       receiving: { verifyPeer: () => new ConnectError("not yet", Code.Unavailable) },
     });
-    onTestFinished(() => strict.close());
     Object.assign(strict.inbox, { admitted: () => false, hasRemoved: () => true });
     const transport = createConnectTransport({ baseUrl: `http://${strict.address}`, httpVersion: "2" });
     const own = createClient(PlacementCenterService, transport);

@@ -108,7 +108,6 @@ test("a gRPC peer gets headers, token and ordered appends, and can become a node
 
   peer.stop();
   const node = await startTestNode({ id: 2n, port: peer.port, identity: () => identity });
-  onTestFinished(() => node.close());
   while (node.inbox.stepped.length === 0) {
     transport.send([heartbeat(1n, 2n)]);
     await new Promise((resolve) => setTimeout(resolve, 5));

@@ -118,23 +118,28 @@ function channelsTo({ address }: TestNode): Channels {
   };
 }
 
+const cleanups: (() => Promise<void>)[] = [];
+
 beforeAll(async () => {
-  node = await startTestNode({
-    id: 2n,
-    receiving: {
-      ...HANDLERS,
-      verifyPeer: () => (state.problem === "" ? undefined : state.problem),
-      learnAddress: (id, address) => learned.push(`${id} at ${address}`),
-      observeIncarnation: (id, incarnation) => learned.push(`${id} is ${incarnation}`),
+  node = await startTestNode(
+    {
+      id: 2n,
+      receiving: {
+        ...HANDLERS,
+        verifyPeer: () => (state.problem === "" ? undefined : state.problem),
+        learnAddress: (id, address) => learned.push(`${id} at ${address}`),
+        observeIncarnation: (id, incarnation) => learned.push(`${id} is ${incarnation}`),
+      },
     },
-  });
+    (close) => cleanups.push(close),
+  );
   node.inbox.admitted = () => state.isMember;
   channels = channelsTo(node);
 });
 
 afterAll(async () => {
   await channels.session.close();
-  await node.close();
+  for (const cleanup of cleanups) await cleanup();
 });
 
 /** Returns two clients: one with a stream per call, and one whose unary calls share a stream. */
@@ -211,7 +216,6 @@ it.each(Object.entries(RPCS))(
   async (_, call) => {
     received.length = 0;
     const strict = await startTestNode({ id: 2n, allowedPeerNames: ["node-1"], receiving: HANDLERS });
-    onTestFinished(() => strict.close());
     const toStrict = channelsTo(strict);
     onTestFinished(() => toStrict.session.close());
     for (const [channel, client] of Object.entries(clientsOf(FROM_ONE, toStrict))) {

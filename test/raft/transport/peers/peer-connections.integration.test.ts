@@ -7,22 +7,15 @@ import { fromBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { MessageSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../../src/gen/service_pb.js";
-import type { NodeId } from "../../../../src/raft/core/types.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
+import { rawServer } from "../../../support/raw-server.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
-import { startTestHost, type TestHost, type TestHostOptions } from "../support/hosts.js";
-import { rawServer } from "../support/sockets.js";
-
-async function start(id: NodeId, options?: TestHostOptions): Promise<TestHost> {
-  const host = await startTestHost(id, options);
-  onTestFinished(() => host.close());
-  return host;
-}
+import { startTestHost } from "../support/hosts.js";
 
 test("an idle peer is probed four times per election timeout", async () => {
   const clock = new ManualClock();
-  const two = await start(2n);
-  const one = await start(1n, { sending: { clock, electionTimeoutMs: 1_000 } });
+  const two = await startTestHost(2n);
+  const one = await startTestHost(1n, { sending: { clock, electionTimeoutMs: 1_000 } });
   two.group(7n);
   one.group(7n, new Map([[2n, two.address]]));
   const calls = () => two.transport.metrics().received[0]?.sendRaftMessage.calls ?? 0;
@@ -42,8 +35,8 @@ test("an idle peer is probed four times per election timeout", async () => {
 test("a moved peer is reached while a closing group still waits at its old address", async () => {
   const silent = await rawServer();
   const limits = { connectTimeoutMs: 600_000, envelopeDeadlineMs: 600_000, closeGraceMs: 5_000 };
-  const one = await start(1n, { limits });
-  const two = await start(2n);
+  const one = await startTestHost(1n, { limits });
+  const two = await startTestHost(2n);
   onTestFinished(() => silent.close());
   const leaving = one.group(1n, new Map([[2n, `127.0.0.1:${silent.port}`]]));
   const [staying, there] = [one.group(2n), two.group(2n)];
@@ -56,8 +49,8 @@ test("a moved peer is reached while a closing group still waits at its old addre
 });
 
 test("a closed group gets no reports about its last messages", async () => {
-  const one = await start(1n, { limits: { closeGraceMs: 60_000 } });
-  const two = await start(2n);
+  const one = await startTestHost(1n, { limits: { closeGraceMs: 60_000 } });
+  const two = await startTestHost(2n);
   const [from, to] = [one.group(7n, new Map([[2n, two.address]])), two.group(7n)];
   const notifications: string[] = [];
   Object.assign(from.inbox, { reportRemoved: () => notifications.push("it was removed") });
@@ -113,7 +106,7 @@ test("without streams, a group's appends are sent one at a time, whatever their 
     take(stream, type === "application/proto").catch(() => stream.destroy());
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const one = await start(1n);
+  const one = await startTestHost(1n);
   onTestFinished(() => {
     for (const session of sessions) session.destroy();
     server.close();

@@ -3,7 +3,6 @@
 import { create } from "@bufbuild/protobuf";
 import { type Client, type Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { onTestFinished } from "vitest";
 import type { Message } from "../../../../src/gen/eraftpb_pb.js";
 import {
   type InstallSnapshotRequest,
@@ -17,7 +16,6 @@ export const MiB = 1024 * 1024;
 
 export async function pair(limits: TestNodeOptions["limits"] = {}): Promise<[TestNode, TestNode]> {
   const both = [await startTestNode({ id: 1n, limits }), await startTestNode({ id: 2n, limits })] as const;
-  for (const node of both) onTestFinished(() => node.close());
   introduce(...both);
   return [...both];
 }

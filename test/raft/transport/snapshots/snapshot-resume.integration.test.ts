@@ -72,9 +72,7 @@ test.each(Object.entries(interruptions))(
     const snapshots = restarts ? await SnapshotFiles.open(dir) : before;
     const limits = { snapshotStallMs: STALL_MS };
     const one = await startTestNode({ id: 1n, limits, sending: { clock } });
-    onTestFinished(() => one.close());
     const two = await startTestNode({ id: 2n, limits, receiving: { clock, snapshots } });
-    onTestFinished(() => two.close());
     introduce(one, two);
     one.snapshots.bodies.set("s-1", BODY);
     const disk = await slowDisk(clock);

@@ -8,26 +8,23 @@ import type { TransportLimits } from "../../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../../src/raft/transport/listeners.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { onLoopback } from "../../../rpc/support/loopback.js";
+import { relayTo } from "../../../support/relay.js";
 import { append, heartbeat, snapshotMessage, systemClock } from "../support/doubles.js";
 import { startTestHost } from "../support/hosts.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
-import { wireTo } from "../support/sockets.js";
 import { gate } from "../support/waiting.js";
 
 const BYTES = 1_000;
 
-async function start(options: TestNodeOptions): Promise<TestNode> {
-  const node = await startTestNode({ ...options, limits: { closeGraceMs: 50, ...options.limits } });
-  onTestFinished(() => node.close());
-  return node;
+function start(options: TestNodeOptions): Promise<TestNode> {
+  return startTestNode({ ...options, limits: { closeGraceMs: 50, ...options.limits } });
 }
 
 test("a stalled snapshot does not block messages, because it has its own connection", async () => {
   const one = await start({ id: 1n, limits: { pingIntervalMs: 600_000, snapshotStallMs: 600_000 } });
   const two = await start({ id: 2n });
-  const wire = await wireTo(two.listener.address.port);
-  onTestFinished(() => wire.close());
-  one.transport.setMembers(new Map([[2n, `127.0.0.1:${wire.port}`]]));
+  const wire = await relayTo(two.listener.address.port);
+  one.transport.setMembers(new Map([[2n, wire.address]]));
   one.snapshots.bodies.set("s-1", new Uint8Array(BYTES));
   const [arrived, written] = [gate(), gate()];
   two.snapshots.beforeWrite = () => {
@@ -205,7 +202,6 @@ const SMALL_AND_LARGE = [BYTES, 1024 * 1024 + 1];
 test.each(SMALL_AND_LARGE)("a restarted peer gets its turn like the others: %i bytes", async (bytes) => {
   const one = await startTestHost(1n, { limits: { maxSnapshotSends: 1, closeGraceMs: 50 } });
   const [two, three] = [await startTestHost(2n), await startTestHost(3n)];
-  for (const host of [one, two, three]) onTestFinished(() => host.close());
   const order: NodeId[] = [];
   const queued = gate();
   const groups = [two, two, three, three].map((to, nth) => {
@@ -247,7 +243,6 @@ test("small and large snapshots share one rate limit", async () => {
   };
   const limits = { maxSnapshotBytesPerSecond: 1024 * 1024, snapshotChunkBytes: 256 * 1024 };
   const [one, two] = [await startTestHost(1n, { limits, sending: { clock } }), await startTestHost(2n)];
-  for (const host of [one, two]) onTestFinished(() => host.close());
   const chunks = [2, 5];
   const sent = chunks.map((count, nth) => {
     const from = one.group(BigInt(nth), new Map([[2n, two.address]]));

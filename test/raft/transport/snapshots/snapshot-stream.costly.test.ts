@@ -132,7 +132,6 @@ describe("a snapshot", () => {
 it("small snapshots do not wait behind large ones to other peers", async () => {
   const [one, two] = await pair({ maxSnapshotSends: 1 });
   const three = await startTestNode({ id: 3n });
-  onTestFinished(() => three.close());
   introduce(one, two, three);
   one.snapshots.bodies.set("large", body(MiB + 1));
   one.snapshots.bodies.set("small", body(MiB));
@@ -193,7 +192,6 @@ describe("a snapshot transfer", () => {
     onTestFinished(() => listener.close());
     const limits = { maxMessageBytes: 200_000, maxEnvelopeBytes: 100_000 };
     const one = await startTestNode({ id: 1n, limits });
-    onTestFinished(() => one.close());
     one.transport.setMembers(new Map([[2n, `127.0.0.1:${listener.address.port}`]]));
     // This leaves space for the IDs of many members.
     const sent = body(limits.maxMessageBytes - 16 * 1024);

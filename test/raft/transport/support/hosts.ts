@@ -1,5 +1,6 @@
 // Test hosts with many groups, over real HTTP/2 sockets on the loopback.
 
+import { onTestFinished } from "vitest";
 import type { GroupId, NodeId } from "../../../../src/raft/core/types.js";
 import type { PeerTransport } from "../../../../src/raft/runtime/ports.js";
 import { type HostServiceOptions, hostRoutes } from "../../../../src/raft/transport/host-service.js";
@@ -39,6 +40,7 @@ export interface TestHostOptions {
   readonly receiving?: Partial<HostServiceOptions>;
 }
 
+/** The host is closed when the test ends. */
 export async function startTestHost(id: NodeId, options: TestHostOptions = {}): Promise<TestHost> {
   const { incarnation = `i-${id}`, port = 0 } = options;
   const limits = { ...LONG_TIMEOUTS, ...options.limits };
@@ -63,6 +65,11 @@ export async function startTestHost(id: NodeId, options: TestHostOptions = {}): 
   const address = `127.0.0.1:${listener.address.port}`;
   const host = createHostTransport({ ...common, advertisedAddress: address, ...options.sending });
   transport = host;
+  const close = async (): Promise<void> => {
+    await host.close();
+    await listener.close();
+  };
+  onTestFinished(close);
   return {
     id,
     address,
@@ -75,9 +82,6 @@ export async function startTestHost(id: NodeId, options: TestHostOptions = {}): 
       if (members !== undefined) own.setMembers(members);
       return { inbox, snapshots, transport: own };
     },
-    close: async () => {
-      await host.close();
-      await listener.close();
-    },
+    close,
   };
 }

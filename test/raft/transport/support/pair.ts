@@ -1,5 +1,6 @@
 // Two nodes' transports over real HTTP/2 sockets on the loopback.
 
+import { onTestFinished } from "vitest";
 import {
   type ConnectPeerTransport,
   type ConnectTransportOptions,
@@ -55,7 +56,11 @@ export interface TestNodeOptions {
   readonly receiving?: Partial<RaftServiceOptions>;
 }
 
-export async function startTestNode(options: TestNodeOptions): Promise<TestNode> {
+/** The node is closed when the test ends, unless `onEnd` arranges that otherwise. */
+export async function startTestNode(
+  options: TestNodeOptions,
+  onEnd: (close: () => Promise<void>) => void = onTestFinished,
+): Promise<TestNode> {
   const { identity } = options;
   const { id, clusterId = "test-cluster", incarnation = `i-${id}` } = options;
   const limits = { ...LONG_TIMEOUTS, ...options.limits };
@@ -101,19 +106,12 @@ export async function startTestNode(options: TestNodeOptions): Promise<TestNode>
     ...options.sending,
   });
   transport = sending;
-  return {
-    id,
-    inbox,
-    snapshots,
-    logger,
-    transport: sending,
-    listener,
-    address,
-    close: async () => {
-      await sending.close();
-      await listener.close();
-    },
+  const close = async (): Promise<void> => {
+    await sending.close();
+    await listener.close();
   };
+  onEnd(close);
+  return { id, inbox, snapshots, logger, transport: sending, listener, address, close };
 }
 
 export function introduce(...nodes: readonly TestNode[]): void {

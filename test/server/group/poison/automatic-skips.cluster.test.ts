@@ -19,6 +19,7 @@ import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import { createToken, tokenLines } from "../../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { SERVERS } from "../../../support/own-servers.js";
+import { portOf } from "../../../support/ports.js";
 import { closeAfterTest } from "../../../support/teardown.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
@@ -163,7 +164,7 @@ test("a mounted host with access control skips a command of a durable group", as
         machine,
       };
       const host = await startRaftHost({ ...options, listen: false, group: () => PATIENT });
-      const server = await SERVERS.connectNodeAdapter(host.adapterOptions(), Number(address.split(":")[1]));
+      const server = await SERVERS.connectNodeAdapter(host.adapterOptions(), portOf(address));
       onTestFinished(() => server.close());
       closeAfterTest(host);
       return host;
