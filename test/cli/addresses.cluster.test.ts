@@ -7,7 +7,7 @@ import type { Finding } from "../../src/admin/diagnosis/finding.js";
 import { withAddresses } from "../../src/protocol/node-addresses.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/store/server.js";
-import { TICK_MS } from "../server/services/nodes.js";
+import { TICK_MS } from "../support/nodes.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { type Ran, runInProcess } from "./recorded-output.js";

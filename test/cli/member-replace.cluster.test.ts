@@ -2,8 +2,8 @@
 // interrupted replacement, and invalid requests are rejected before any change.
 
 import { expect, onTestFinished, test } from "vitest";
-import { onceAllRespond } from "../server/services/nodes.js";
 import { TestCluster } from "../store/cluster.js";
+import { onceAllRespond } from "../support/nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
 test("replaces the leader with a new node, and a rerun changes nothing", async () => {

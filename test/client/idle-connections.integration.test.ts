@@ -11,7 +11,7 @@ import type { Clock } from "../../src/raft/runtime/ports.js";
 import { REPORTS_PROGRESS } from "../../src/rpc/dialing/peer-dialer.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { systemClock } from "../../src/util/system-clock.js";
-import { serve } from "../server/services/nodes.js";
+import { serve } from "../support/calls.js";
 
 const CHECK_INTERVAL_MS = 300_000;
 

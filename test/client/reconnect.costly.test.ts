@@ -13,7 +13,7 @@ import { KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { type Connection, connectionKey } from "../../src/rpc/connection.js";
 import { systemClock } from "../../src/util/system-clock.js";
 import { Wakeup } from "../../src/util/wakeup.js";
-import { serve } from "../server/services/nodes.js";
+import { serve } from "../support/calls.js";
 
 /** Every response of this server has the number of its connection as its revision. */
 async function numberedConnections() {

@@ -4,7 +4,8 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { RaftClientService, RaftMetricsService } from "../../src/gen/service_pb.js";
-import { addressesFor, type TestAddress, transportTo } from "../server/services/nodes.js";
+import { transportTo } from "../support/calls.js";
+import { addressesFor, type TestAddress } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
 

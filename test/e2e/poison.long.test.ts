@@ -6,7 +6,7 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
 import { runInProcess } from "../cli/recorded-output.js";
-import { addressesFor } from "../server/services/nodes.js";
+import { addressesFor } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
 const PROGRAM = fileURLToPath(new URL("poisoned-embedder.mjs", import.meta.url));
@@ -15,7 +15,7 @@ test.each(["exhaust", "spin"])(
   "a node that keeps dying in the command %s names it, and goes on after a skip",
   async (command) => {
     const folder = temporaryFolder();
-    const [{ address } = expect.fail()] = await addressesFor(1);
+    const [{ address }] = await addressesFor(1);
 
     /** Yields the lines of one process, and kills it if it spins. */
     async function* run(...args: string[]): AsyncGenerator<string, undefined> {

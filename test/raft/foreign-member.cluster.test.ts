@@ -1,35 +1,26 @@
 // A member that only serves and sends SendRaftMessage, behind a bare gRPC server, counts like any other member.
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { RaftClientService } from "../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
-import { embedRaftNode } from "../../src/server/embed-raft-node.js";
 import { clientRoutes } from "../../src/server/services/client-service.js";
-import { freePorts } from "../store/cluster.js";
 import { ForeignMember } from "../support/foreign-member.js";
-import { TextStateMachine } from "../support/text-state-machine.js";
+import type { TestAddress } from "../support/nodes.js";
+import { addressesFor, startWords } from "../support/nodes.js";
+import { portOf } from "../support/ports.js";
 
 const CLUSTER = "mixed";
 
 /** Nodes 1 and 2 run raft-node. The test starts node 3 itself. */
 async function mixedGroup() {
-  const ports = await freePorts(3);
-  const members = ports.map((port, at) => ({ id: BigInt(at + 1), address: `127.0.0.1:${port}` }));
+  const members = await addressesFor(3);
   const addresses = new Map(members.map(({ id, address }) => [id, address]));
-  const start = async (at: number) => {
-    const dataDir = mkdtempSync(join(tmpdir(), "raft-node-mixed-"));
-    const embedded = await embedRaftNode({
-      id: BigInt(at + 1),
+  const start = (at: TestAddress) =>
+    startWords(at, {
       clusterId: CLUSTER,
-      listen: { host: "127.0.0.1", port: ports[at] ?? 0 },
-      dataDir,
       members,
-      stateMachine: async () => new TextStateMachine(),
       routes: clientRoutes,
       compaction: { snapshots: "always" },
       tickIntervalMs: 20,
@@ -37,15 +28,14 @@ async function mixedGroup() {
       nodeLimits: { defaultDeadlineMs: 60_000 },
       shutdownGraceMs: 50,
     });
-    onTestFinished(async () => {
-      await embedded.close();
-      rmSync(dataDir, { recursive: true, force: true });
-    });
-    return embedded;
-  };
-  const [one, two] = await Promise.all([start(0), start(1)]);
+  const [one, two] = await Promise.all([start(members[0]), start(members[1])]);
   const startForeign = async () => {
-    const foreign = await ForeignMember.start({ id: 3n, port: ports[2] ?? 0, clusterId: CLUSTER, addresses });
+    const foreign = await ForeignMember.start({
+      id: 3n,
+      port: portOf(members[2].address),
+      clusterId: CLUSTER,
+      addresses,
+    });
     onTestFinished(() => foreign.close());
     return foreign;
   };

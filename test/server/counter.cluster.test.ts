@@ -2,8 +2,8 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { startCounter } from "../../examples/counter.js";
+import { addressesFor } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { addressesFor } from "./services/nodes.js";
 
 const deadlineMs = 20_000;
 

@@ -8,11 +8,9 @@ import { z } from "zod";
 import {
   type DatabaseTransaction,
   defineDatabase,
-  embedRaftNode,
   type Machine,
   type MachineGroup,
   type MachineHost,
-  startRaftHost,
   table,
 } from "../../src/index.js";
 import { DATABASE_VERSION } from "../../src/machine/formats.js";
@@ -29,10 +27,16 @@ import {
 } from "../machine/command-machines/migration/releases.js";
 import { checkIndexes, type ModelMachine, NODE_LIMITS } from "../machine/database/indexes/index-scenario.js";
 import { workersRelease } from "../machine/leases/workers.js";
-import { closeAfterTest } from "../support/teardown.js";
+import {
+  addressesFor,
+  onceAllRespond,
+  startHost,
+  startNode,
+  type TestAddress,
+  TICK_MS,
+} from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { releasedFolder } from "./old-versions/released-folders.js";
-import { addressesFor, onceAllRespond, type TestAddress, TICK_MS } from "./services/nodes.js";
 
 const GROUP = { callBudget: { defaultDeadlineMs: 60_000 }, tickIntervalMs: TICK_MS };
 const PATIENT = { deadlineMs: 60_000 };
@@ -44,20 +48,14 @@ async function nodesOf(size: number, clusterId = "typed", logger: Logger = SILEN
   const running = new Map<number, { close(): Promise<void> }>();
   const at = (id: number): TestAddress => members[id - 1] ?? expect.fail();
   const optionsOf = (id: number) => ({
-    id,
     clusterId,
     dataDir: join(folder, `${id}`),
-    listen: at(id).address,
     http: "127.0.0.1:0",
     logger,
   });
   const stop = async (id: number): Promise<void> => running.get(id)?.close();
-  const track = <Running extends Parameters<typeof closeAfterTest>[0]>(
-    id: number,
-    node: Running,
-  ): Running => {
+  const track = <Running extends { close(): Promise<void> }>(id: number, node: Running): Running => {
     running.set(id, node);
-    closeAfterTest(node);
     return node;
   };
   return {
@@ -67,12 +65,12 @@ async function nodesOf(size: number, clusterId = "typed", logger: Logger = SILEN
     stop,
     async embed<M extends Machine>(id: number, machine: M, options: object = { members }) {
       await stop(id);
-      return track(id, await embedRaftNode({ ...optionsOf(id), machine, ...GROUP, ...options }));
+      return track(id, await startNode<M>(at(id), { ...optionsOf(id), machine, ...GROUP, ...options }));
     },
     async host<M extends Machine>(id: number, machine: M) {
       await stop(id);
       const options = { ...optionsOf(id), peers: members, machine, group: () => GROUP };
-      return track(id, await startRaftHost(options));
+      return track(id, await startHost<M>(at(id), options));
     },
     async output(...args: string[]): Promise<string> {
       const { lines } = await runInProcess(...args, "-e", at(1).address, "--deadline-ms", "60000");

@@ -4,10 +4,10 @@ import { expect, test } from "vitest";
 import { startCounter } from "../../examples/counter.js";
 import { PlacementClient, startPlacementCenter, startRaftHost } from "../../src/index.js";
 import { MemoryPlacementCenter } from "../../src/store/memory-center.js";
+import { addressesFor } from "../support/nodes.js";
 import { openFiles } from "../support/open-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
-import { addressesFor } from "./services/nodes.js";
 
 /** Counts the timers, ports and connections that keep this process alive. */
 function openHandles(): Readonly<Record<string, number>> {
@@ -29,7 +29,6 @@ test("disposal closes processes, their groups and their clients", async () => {
     })
     .toBeDefined();
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("expected an address");
   const dataDir = temporaryFolder();
   const members = new Map([[Number(at.id), at.address]]);
   const common = { id: at.id, clusterId: "disposal", listen: at.address };
@@ -77,7 +76,7 @@ test("disposal closes processes, their groups and their clients", async () => {
 
 test("close ends a lease, a lock, a placement center and a node", async () => {
   const members = await addressesFor(1);
-  const listen = members[0]?.address ?? "";
+  const listen = members[0].address;
   const options = { id: 1, clusterId: "close", dataDir: temporaryFolder(), listen, members };
   await using center = await startPlacementCenter(options);
   await using client = new PlacementClient({

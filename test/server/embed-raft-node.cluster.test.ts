@@ -14,7 +14,7 @@ import type { EmbedOptions } from "../../src/server/embed-options.js";
 import { EventLoopDelay } from "../../src/server/monitoring/event-loop-delay.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import { freePorts } from "../store/cluster.js";
+import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { Tally } from "../support/tally.js";
 import { temporaryFolder } from "../support/temporary-folder.js";

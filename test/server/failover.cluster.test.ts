@@ -1,15 +1,13 @@
 // Fast failover over real sockets, with a TCP proxy in front of each node. The followers' election timeout is far longer than a
 // test may take, so only evidence from the connections can start an election.
 
-import { expect, onTestFinished, test, vi } from "vitest";
-import { embedRaftNode } from "../../src/server/embed-raft-node.js";
+import { expect, test, vi } from "vitest";
 import type { EmbeddedNode } from "../../src/server/embedded-node.js";
+import { addressesFor, startWords } from "../support/nodes.js";
 import { portOf } from "../support/ports.js";
 import type { Relay } from "../support/relay.js";
 import { relayTo } from "../support/relay.js";
-import { temporaryFolder } from "../support/temporary-folder.js";
-import { TextStateMachine } from "../support/text-state-machine.js";
-import { addressesFor } from "./services/nodes.js";
+import type { TextStateMachine } from "../support/text-state-machine.js";
 
 const PATIENT = { deadlineMs: 20_000 };
 const WAIT = { timeout: 20_000 };
@@ -33,18 +31,15 @@ async function startMembers(): Promise<{ leader: Member; followers: Member[] }> 
     members.map(async ({ id, address }, at): Promise<Member> => {
       const listen = addresses[at + 3]?.address ?? "";
       const proxy = await relayTo(listen, { port: portOf(address) });
-      const replica = await embedRaftNode({
-        id,
-        clusterId: "failover",
-        dataDir: temporaryFolder(),
-        listen,
-        advertise: address,
-        members,
-        stateMachine: () => new TextStateMachine(),
-        tickIntervalMs: 20,
-        raft: at === 0 ? { checkQuorum: false } : { electionTick: 100_000 },
-      });
-      onTestFinished(() => kill(replica));
+      const replica = await startWords(
+        { id, address: listen },
+        {
+          advertise: address,
+          members,
+          tickIntervalMs: 20,
+          raft: at === 0 ? { checkQuorum: false } : { electionTick: 100_000 },
+        },
+      );
       return { replica, proxy };
     }),
   );

@@ -8,9 +8,9 @@ import { SILENT } from "../../src/raft/runtime/options.js";
 import type { RunningProcess } from "../../src/server/embedded-node.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../cli/recorded-output.js";
+import { addressesFor } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { jobDatabase, jobMachine, jobNodeOptions } from "./jobs.js";
-import { addressesFor } from "./services/nodes.js";
 import { Topics } from "./services/own-service.js";
 
 type Served = Pick<RunningProcess, "httpAddress">;
@@ -101,7 +101,7 @@ test("the log of a database shows each command with its outcome and its rows", a
 
 test("status shows a version that waits for an absent member as not enabled", async () => {
   const members = await addressesFor(2);
-  const listen = members[0]?.address ?? "";
+  const listen = members[0].address;
   await using _node = await embedRaftNode({ ...(await jobNodeOptions()), members, listen });
   expect(await statusOf(listen)).toMatch(/machine +enabled\n.* 2 +1$/m);
   expect(await statusOf(listen, "--json")).toMatch(/"machineVersion":2,"enabledMachineVersion":1/);

@@ -3,8 +3,8 @@
 import { z } from "zod";
 import { MembershipContextSchema } from "../../src/gen/records/raft_pb.js";
 import { defineDatabase, defineDurableMachine, table } from "../../src/index.js";
+import { addressesFor } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { addressesFor } from "./services/nodes.js";
 
 export const jobMachine = defineDurableMachine({
   tables: { jobs: table<[string, bigint], { title: string }>() },
@@ -42,7 +42,7 @@ export function jobDatabase() {
 
 export async function jobNodeOptions() {
   const members = await addressesFor(1);
-  const addresses = { members, listen: members[0]?.address ?? "", http: "127.0.0.1:0" };
+  const addresses = { members, listen: members[0].address, http: "127.0.0.1:0" };
   const callBudget = { defaultDeadlineMs: 60_000 };
   return {
     ...addresses,

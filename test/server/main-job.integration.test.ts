@@ -3,10 +3,8 @@
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { defineDurableMachine, table } from "../../src/machine/index.js";
-import { embedRaftNode } from "../../src/server/embed-raft-node.js";
-import { closeAfterTest } from "../support/teardown.js";
+import { addressesFor, startNode, TICK_MS } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { addressesFor } from "./services/nodes.js";
 
 const machine = defineDurableMachine({
   tables: { seats: table<string, boolean>() },
@@ -16,20 +14,10 @@ const machine = defineDurableMachine({
 
 test("three nodes agree on commands, continue without their leader, and let it catch up", async () => {
   const members = await addressesFor(3);
-  const common = {
-    clusterId: "seats",
-    members,
-    machine,
-    tickIntervalMs: 50,
-    callBudget: { defaultDeadlineMs: 60_000 },
-  };
-  const starts = members.map(({ id }) => {
+  const common = { members, machine, tickIntervalMs: TICK_MS, callBudget: { defaultDeadlineMs: 60_000 } };
+  const starts = members.map((at) => {
     const dataDir = temporaryFolder();
-    return async () => {
-      const replica = await embedRaftNode({ ...common, id, dataDir });
-      closeAfterTest(replica);
-      return replica;
-    };
+    return () => startNode(at, { ...common, dataDir });
   });
   const replicas = await Promise.all(starts.map((start) => start()));
   for (const replica of replicas) await replica.commands.book(`a${replica.node.id}`);

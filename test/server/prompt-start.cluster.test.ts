@@ -3,8 +3,8 @@
 import { expect, onTestFinished, test } from "vitest";
 import { embedRaftNode } from "../../src/index.js";
 import { first as machine } from "../machine/command-machines/migration/releases.js";
+import { addressesFor } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { addressesFor } from "./services/nodes.js";
 
 const HOUR_MS = 3_600_000;
 

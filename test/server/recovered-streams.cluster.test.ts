@@ -11,14 +11,14 @@ import { embedRaftNode } from "../../src/index.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { startPlacementCenter } from "../../src/store/server.js";
 import { first } from "../machine/command-machines/migration/releases.js";
+import { addressesFor, type TestAddress } from "../support/nodes.js";
 import { closeAfterTest } from "../support/teardown.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { addressesFor, type TestAddress } from "./services/nodes.js";
 
 const PATIENT = { deadlineMs: 30_000 };
 const CLUSTER = { clusterId: "c", tickIntervalMs: 20 };
 
-async function startStore(
+async function startCenter(
   { id, address }: TestAddress,
   options: { dataDir: string; clusterId?: string; members?: Map<bigint, string> },
 ) {
@@ -30,12 +30,11 @@ async function startStore(
 /** Returns a watch and a resumed stream of a store with two nodes, which has stopped after both have responded. */
 async function interruptedStreams() {
   const [survivor, lost] = await addressesFor(2);
-  if (survivor === undefined || lost === undefined) expect.fail("there are two addresses");
   const members = new Map([survivor, lost].map(({ id, address }) => [id, address]));
   const dataDir = temporaryFolder();
   const nodes = await Promise.all([
-    startStore(survivor, { dataDir, members }),
-    startStore(lost, { dataDir: temporaryFolder(), members }),
+    startCenter(survivor, { dataDir, members }),
+    startCenter(lost, { dataDir: temporaryFolder(), members }),
   ]);
   // The nodes must know each other's folders first. A client that knows only the lost one cannot recognise the recovered cluster.
   for (const { node } of nodes) await expect.poll(() => node.readIndex(PATIENT)).toBeDefined();
@@ -72,26 +71,26 @@ test.each<[string, RecoverOptions]>([
 ])("streams end after a recovery under %s, and calls continue", async (_, options) => {
   const { survivor, dataDir, expectEnded } = await interruptedStreams();
   const { newClusterId: clusterId } = await recoverNode(dataDir, options);
-  await startStore(survivor, { dataDir, clusterId });
+  await startCenter(survivor, { dataDir, clusterId });
   await expectEnded();
 });
 
 test("streams end at a node that was added after the recovery", async () => {
   const { survivor, lost, dataDir, expectEnded } = await interruptedStreams();
-  const [{ address } = expect.fail("there is one address")] = await addressesFor(1);
+  const [{ address }] = await addressesFor(1);
   await recoverNode(dataDir, { address });
-  await startStore({ ...survivor, address }, { dataDir });
+  await startCenter({ ...survivor, address }, { dataDir });
   const added = { id: 3n, address: lost.address };
   const operator = new PlacementClient({ endpoints: address, ...PATIENT });
   onTestFinished(() => operator.close());
-  const { node } = await startStore(added, { dataDir: temporaryFolder() });
+  const { node } = await startCenter(added, { dataDir: temporaryFolder() });
   await operator.addLearner(added.id, added.address);
   await node.leaderKnown(PATIENT);
   await expectEnded();
 });
 
 test("a feed does not wait for an index that a recovery has lost", async () => {
-  const [at = expect.fail("there is one address")] = await addressesFor(1);
+  const [at] = await addressesFor(1);
   const options = { ...CLUSTER, id: 1, dataDir: temporaryFolder(), members: [at], machine: first };
   await (await embedRaftNode(options)).close();
   await recoverNode(options.dataDir, { newClusterId: "d" });

@@ -5,11 +5,12 @@ import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { clusterTransport, PlacementClient, resumeStream } from "../../src/client.js";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
-import { restoreIntoCluster, saveBackup, saveClusterBackup, startPlacementCenter } from "../../src/index.js";
+import { restoreIntoCluster, saveBackup, saveClusterBackup } from "../../src/index.js";
 import { inMemory } from "../machine/command-machines/migration/releases.js";
 import { standalone } from "../machine/support.js";
+import { startStore } from "../store/cluster.js";
+import { startGroup } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { addressesFor, startGroup } from "./services/nodes.js";
 
 type Call = readonly [name: string, refusal: object, run: () => unknown];
 
@@ -18,18 +19,8 @@ const first = (items: AsyncIterable<unknown>): Promise<unknown> => items[Symbol.
 async function callsWith(signal: unknown): Promise<Call[]> {
   const options: Readonly<Record<string, unknown>> = { signal, deadlineMs: 60_000 };
   const { leader } = await startGroup(1);
-  const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("expected an address");
-  const members = new Map([[1n, at.address]]);
-  const center = await startPlacementCenter({
-    id: 1n,
-    clusterId: "signals",
-    dataDir: temporaryFolder(),
-    listen: at.address,
-    members,
-  });
-  onTestFinished(() => center.close());
-  const cluster = { endpoints: [at.address], deadlineMs: 60_000 };
+  const { address } = await startStore();
+  const cluster = { endpoints: [address], deadlineMs: 60_000 };
   const client = new PlacementClient(cluster);
   onTestFinished(() => client.close());
   const transport = clusterTransport(cluster);

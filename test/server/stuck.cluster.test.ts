@@ -4,7 +4,6 @@ import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { KV, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import { DatabaseService, KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
-import { embedRaftNode, startRaftHost } from "../../src/index.js";
 import type { Cancel, StateMachine } from "../../src/raft/runtime/ports.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { NODE } from "../client/database/job-nodes.js";
@@ -12,9 +11,8 @@ import { MINE } from "../client/database/jobs.js";
 import { PATIENT } from "../client/database/shop.js";
 import { gateOf } from "../raft/runtime/support.js";
 import { TestCluster } from "../store/cluster.js";
-import { closeAfterTest } from "../support/teardown.js";
-import { temporaryFolder } from "../support/temporary-folder.js";
-import { addressesFor, errorOf, transportTo } from "./services/nodes.js";
+import { errorOf, transportTo } from "../support/calls.js";
+import { addressesFor, startHost, startNode } from "../support/nodes.js";
 
 const WAIT = { timeout: 20_000 };
 
@@ -43,10 +41,7 @@ test("a stuck node of a database says so and ends its remote streams, while its 
   const members = await addressesFor(3);
   const expose = { ...NODE.expose, changes: { tables: ["jobs"] } } as const;
   const options = { ...NODE, expose, members, http: "127.0.0.1:0", nodeLimits: { hangTimeoutMs: 60_000 } };
-  const replicas = await Promise.all(
-    members.map(({ id }) => embedRaftNode({ ...options, id, dataDir: temporaryFolder() })),
-  );
-  for (const replica of replicas) closeAfterTest(replica);
+  const replicas = await Promise.all(members.map((at) => startNode(at, { ...options, id: at.id })));
   for (const replica of replicas) await replica.commands.write([["a", MINE]], PATIENT);
   const [stuck = expect.fail(), other = expect.fail()] = replicas.filter(({ node }) => !node.isLeader);
   const at = members.find(({ id }) => id === stuck.node.id) ?? expect.fail();
@@ -97,21 +92,12 @@ test("a stuck node of the store ends the watches of both APIs with a retryable e
 });
 
 test("doctor and the metrics name a one-way link between idle hosts", async () => {
-  const [first = expect.fail(), second = expect.fail(), closed = expect.fail()] = await addressesFor(3);
+  const [first, second, closed] = await addressesFor(3);
   const members = [first, { id: second.id, address: closed.address }];
   const { clusterId, machine, logger } = NODE;
   const [host] = await Promise.all(
-    [first, second].map(async ({ id, address: listen }) => {
-      const started = await startRaftHost({
-        id,
-        listen,
-        clusterId,
-        machine,
-        logger,
-        http: "127.0.0.1:0",
-        dataDir: temporaryFolder(),
-      });
-      closeAfterTest(started);
+    [first, second].map(async (at) => {
+      const started = await startHost(at, { clusterId, machine, logger, http: "127.0.0.1:0" });
       await started.createGroup({ id: 1, members });
       return started;
     }),

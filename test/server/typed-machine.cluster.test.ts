@@ -22,10 +22,10 @@ import {
   inCents,
   inTables,
 } from "../machine/command-machines/migration/releases.js";
-import { closeAfterTest } from "../support/teardown.js";
+import type { TestAddress } from "../support/nodes.js";
+import { addressesFor, startHost, startNode } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { releasedFolder } from "./old-versions/released-folders.js";
-import { addressesFor } from "./services/nodes.js";
 
 const machine = defineMachine({
   initial: () => ({ total: 0, addresses: new Map<bigint, string>() }),
@@ -136,12 +136,9 @@ test.each<[number, string, Machine]>([
 ])("group %i with the commands of %s moves to a node without group 0", async (groupId, _, machine) => {
   const peers = await addressesFor(2);
   const [from, to] = await Promise.all(
-    peers.map(async ({ id, address: listen }) => {
-      const group = () => ({ callBudget: { defaultDeadlineMs: 60_000 } });
-      const host = await startRaftHost({ ...hostOptions(), id, listen, peers, machine, group });
-      closeAfterTest(host);
-      return host;
-    }),
+    peers.map((at) =>
+      startHost(at, { peers, machine, group: () => ({ callBudget: { defaultDeadlineMs: 60_000 } }) }),
+    ),
   );
   const group = await from?.createGroup({ id: groupId, members: peers.slice(0, 1) });
   await group?.commands["deposit"]?.({ name: "ada", amount: 5 });
@@ -179,16 +176,9 @@ const journal = defineDurableMachine({
 
 test("a durable machine applies each command once across a failover and a snapshot", async () => {
   const [folder, members] = [temporaryFolder(), await addressesFor(3)];
-  const start = async ({ id, address }: (typeof members)[number]) => {
-    const options = { id, clusterId: "journal", dataDir: `${folder}/${id}`, listen: address, members };
-    const replica = await embedRaftNode({
-      ...options,
-      machine: journal,
-      callBudget: { defaultDeadlineMs: 60_000 },
-    });
-    closeAfterTest(replica);
-    return replica;
-  };
+  const callBudget = { defaultDeadlineMs: 60_000 };
+  const start = (at: TestAddress) =>
+    startNode(at, { dataDir: `${folder}/${at.id}`, members, machine: journal, callBudget });
   const replicas = await Promise.all(members.map(start));
   await replicas[0]?.commands.append(0, { idempotencyKey: "first" });
   const leader = replicas.find(({ node }) => node.isLeader) ?? replicas[0];

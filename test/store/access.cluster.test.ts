@@ -33,8 +33,9 @@ import { ManualClock } from "../../src/testing/manual-clock.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { RecordingLogger } from "../raft/transport/support/doubles.js";
 import { clientOf } from "../support/client.js";
+import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { freePorts, TestCluster } from "./cluster.js";
+import { startStore, TestCluster } from "./cluster.js";
 
 type Role = AccessRole | "none" | "unknown";
 
@@ -66,22 +67,13 @@ function accessFiles(entries: Iterable<TokenEntry> = made.values()) {
 
 async function startOne(overrides: Partial<PlacementConfig> = {}) {
   const files = accessFiles();
-  const [port = 0] = await freePorts(1);
-  const address = `127.0.0.1:${port}`;
-  const center = await startPlacementCenter({
-    id: 1n,
+  const node = await startStore({
     clusterId: "access",
-    dataDir: join(temporaryFolder(), "data"),
-    listen: address,
     http: "127.0.0.1:0",
-    members: new Map([[1n, address]]),
-    tickIntervalMs: 20,
     access: files.access,
     ...overrides,
   });
-  onTestFinished(() => center.stop());
-  await center.node.leaderKnown({ deadlineMs: 15_000 });
-  return { center, address, ...files, http: `http://127.0.0.1:${center.httpAddress?.port}` };
+  return { ...node, ...files, http: `http://${node.http}` };
 }
 
 /** Resolves with `ok`, or the name of the error code. */

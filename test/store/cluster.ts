@@ -3,12 +3,11 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { onTestFinished } from "vitest";
 import type { PlacementConfig } from "../../src/store/config.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/store/server.js";
 import { freePorts } from "../support/ports.js";
 import { skipHandOver } from "../support/teardown.js";
-
-export { freePorts };
 
 export class TestCluster {
   readonly #dir = mkdtempSync(join(tmpdir(), "raft-node-placement-"));
@@ -117,4 +116,18 @@ export class TestCluster {
     await Promise.allSettled([...this.#running.keys()].map((id) => this.stopNode(id)));
     rmSync(this.#dir, { recursive: true, force: true });
   }
+}
+
+/** Starts a cluster of one node, and waits until it leads. With `members: undefined`, it takes them from its `dataDir`. */
+export async function startStore(overrides: Partial<PlacementConfig> = {}) {
+  const cluster = await TestCluster.start(onTestFinished, 1, {
+    overrides: { tickIntervalMs: 20, ...overrides },
+  });
+  await cluster.leader();
+  const center = cluster.node(1n);
+  return {
+    center,
+    address: `127.0.0.1:${center.address.port}`,
+    http: `127.0.0.1:${center.httpAddress?.port}`,
+  };
 }

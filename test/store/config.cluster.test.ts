@@ -20,7 +20,8 @@ import {
 import { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import { findPlacementProblems, startPlacementCenter } from "../../src/store/server.js";
 import { RecordingLogger } from "../raft/transport/support/doubles.js";
-import { addressesFor, refusalOf, transportTo } from "../server/services/nodes.js";
+import { refusalOf, transportTo } from "../support/calls.js";
+import { addressesFor } from "../support/nodes.js";
 import { portOf } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
@@ -326,7 +327,6 @@ type Complete = { readonly [Option in keyof Required<PlacementConfig>]: Placemen
 
 test("every option reaches its component", async () => {
   const [at, away] = await addressesFor(2);
-  if (at === undefined || away === undefined) throw new Error("expected two values");
   const folder = temporaryFolder();
   const tokensFile = join(folder, "tokens.toml");
   writeFileSync(tokensFile, tokenLines(createToken("shop", ["client"])).join("\n"));

@@ -10,9 +10,10 @@ import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { startPlacementCenter } from "../../src/store/server.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { clientOf } from "../support/client.js";
+import { freePorts } from "../support/ports.js";
 import { skipHandOver } from "../support/teardown.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { freePorts, TestCluster } from "./cluster.js";
+import { TestCluster } from "./cluster.js";
 
 const PATIENT = { deadlineMs: 60_000 };
 const REHEARSAL = "snapshot restore --rehearsal";

@@ -26,7 +26,7 @@ import { ACCESS_ROLES, methodName, rolesFor } from "../../src/server/services/ac
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { isDesktopFile } from "../../src/util/desktop-files.js";
 import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
-import { onceAllRespond } from "../server/services/nodes.js";
+import { onceAllRespond } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestCluster } from "./cluster.js";
 

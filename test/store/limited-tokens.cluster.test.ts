@@ -15,8 +15,9 @@ import { createToken, tokenLines } from "../../src/server/services/access/access
 import { encodeSet } from "../../src/store/kv/commands/kv-command.js";
 import { kvKeyUses } from "../../src/store/kv/kv-key-uses.js";
 import { clientOf } from "../support/client.js";
+import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { freePorts, TestCluster } from "./cluster.js";
+import { TestCluster } from "./cluster.js";
 
 const made = {
   nodes: createToken("nodes", ["peer"]),

@@ -8,8 +8,8 @@ import { KV, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, ReadConsistency } from "../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
-import { onceAllRespond } from "../server/services/nodes.js";
 import { clientOf } from "../support/client.js";
+import { onceAllRespond } from "../support/nodes.js";
 import { TestCluster } from "./cluster.js";
 
 const consistency = ReadConsistency.SERIALIZABLE;

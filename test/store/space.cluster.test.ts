@@ -1,20 +1,16 @@
 // Tests a placement center that runs out of space, with one real node, real LMDB and HTTP/2. The log is compacted in time. If
 // that is not enough, writes are rejected with ResourceExhausted until space is free, while other calls keep working.
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { PlacementError } from "../../src/client/error.js";
 import { formatAddress } from "../../src/rpc/dialing/address.js";
-import { embedRaftNode } from "../../src/server/embed-raft-node.js";
 import type { EmbeddedNode } from "../../src/server/embedded-node.js";
 import { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import { kvRoutes } from "../../src/store/kv/service/kv-service.js";
 import { clientOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";
-import { freePorts } from "./cluster.js";
+import { addressesFor, startNode } from "../support/nodes.js";
 
 const VALUE = "v".repeat(500_000);
 /** Shorter than the retry delay that a full node advises, so that its rejection ends a call at once. */
@@ -24,22 +20,13 @@ const DEADLINE_MS = 15_000;
 
 /** Starts a node whose free disk space is `disk.free`. */
 async function started(disk: { free: number }): Promise<EmbeddedNode<KvStateMachine>> {
-  const dataDir = mkdtempSync(join(tmpdir(), "raft-node-space-"));
-  const [port = 0] = await freePorts(1);
-  const center = await embedRaftNode({
-    dataDir,
-    id: 1n,
-    clusterId: "space",
-    listen: { host: "127.0.0.1", port },
-    members: [{ id: 1n, address: `127.0.0.1:${port}` }],
+  const [at] = await addressesFor(1);
+  const center = await startNode(at, {
+    members: [at],
     stateMachine: (dir) => KvStateMachine.open({ dir }),
     routes: ({ node, stateMachine, calls }) => kvRoutes({ node, calls, machine: stateMachine }),
     tickIntervalMs: 20,
     log: { space: { quotaBytes: QUOTA_BYTES }, freeBytes: async () => disk.free },
-  });
-  onTestFinished(async () => {
-    await center.close();
-    rmSync(dataDir, { recursive: true, force: true });
   });
   await center.node.leaderKnown({ deadlineMs: DEADLINE_MS });
   return center;

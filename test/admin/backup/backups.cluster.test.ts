@@ -7,11 +7,9 @@ import {
   ChangesCompacted,
   defineDatabase,
   defineDurableMachine,
-  embedRaftNode,
   type Machine,
   restoreBackup,
   saveBackup,
-  startRaftHost,
   type Table,
   table,
   verifyBackup,
@@ -22,11 +20,12 @@ import {
   leaderOf,
   onceAllRespond,
   startGroup,
+  startHost,
+  startNode,
   startWords,
   type TestAddress,
   TICK_MS,
-} from "../../server/services/nodes.js";
-import { closeAfterTest } from "../../support/teardown.js";
+} from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -49,7 +48,7 @@ test("restoring a follower's backup keeps the state and drops the old learners",
   expect(saved.members).toContainEqual({ ...learner, learner: true });
   expect(await verifyBackup(file)).toMatchObject({
     index: saved.index,
-    clusterId: "services",
+    clusterId: "test",
     store: undefined,
   });
   await leader.write(" lost", PATIENT);
@@ -104,20 +103,15 @@ test.each<[string, Machine]>([
   "the command saves and restores a %s, with its idempotency keys but not its feed positions",
   async (_, machine) => {
     const [at, unreachable] = await addressesFor(2);
-    if (at === undefined || unreachable === undefined) throw new Error("expected two addresses");
     const folder = temporaryFolder();
-    const start = async (name: string) => {
-      const options = {
-        id: 1,
-        clusterId: name,
-        dataDir: join(folder, name),
-        listen: at.address,
+    const start = (clusterId: string) =>
+      startNode(at, {
+        clusterId,
+        dataDir: join(folder, clusterId),
         members: [at],
-      };
-      const replica = await embedRaftNode({ ...options, machine, tickIntervalMs: TICK_MS });
-      closeAfterTest(replica);
-      return replica;
-    };
+        machine,
+        tickIntervalMs: TICK_MS,
+      });
     const old = await start("old");
     await old.commands["add"]?.(5, { ...PATIENT, idempotencyKey: "first" });
     const file = join(folder, "backup");
@@ -147,19 +141,11 @@ test.each<[string, Machine]>([
 
 test("the command restores the groups of a process from one backup each", async () => {
   const members = await addressesFor(1);
-  const address = members[0]?.address ?? "";
+  const address = members[0].address;
   const folder = temporaryFolder();
   const start = async (name: string) => {
     const group = () => ({ stateMachine: () => new TextStateMachine(), tickIntervalMs: TICK_MS });
-    const host = await startRaftHost({
-      id: 1,
-      clusterId: name,
-      dataDir: join(folder, name),
-      listen: address,
-      group,
-    });
-    closeAfterTest(host);
-    return host;
+    return startHost(members[0], { clusterId: name, dataDir: join(folder, name), group });
   };
   const old = await start("old");
   const files: string[] = [];

@@ -18,7 +18,7 @@ import {
   type TestHost,
   textOf,
 } from "../../server/host/hosts.js";
-import { addressesFor } from "../../server/services/nodes.js";
+import { addressesFor } from "../../support/nodes.js";
 import { portOf } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { runInProcess } from "../recorded-output.js";

@@ -9,13 +9,12 @@ import { z } from "zod";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { type Output, OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
-import { defineDatabase, embedRaftNode, startRaftHost, table } from "../../../src/index.js";
+import { defineDatabase, table } from "../../../src/index.js";
 import { handleOf } from "../../../src/machine/replica/replica-handle.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { newBackup } from "../../admin/backup/backup-files.js";
-import { addressesFor, TICK_MS } from "../../server/services/nodes.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { addressesFor, startHost, startNode, TICK_MS } from "../../support/nodes.js";
 import { inFolder, temporaryFolder } from "../../support/temporary-folder.js";
 import { replace } from "../surroundings.js";
 
@@ -70,15 +69,13 @@ async function run(line: string, drained?: Output["drained"]) {
 async function nodeOptions() {
   inFolder(temporaryFolder());
   const members = await addressesFor(1);
-  const listen = members[0]?.address ?? "";
-  const options = { id: 1, clusterId: "rows", dataDir: temporaryFolder(), listen, machine, logger: SILENT };
-  return { members, options, cluster: `-e ${listen} --deadline-ms 60000` };
+  const options = { clusterId: "rows", machine, logger: SILENT };
+  return { members, options, cluster: `-e ${members[0].address} --deadline-ms 60000` };
 }
 
-async function startNode(more: object = {}) {
+async function startDatabase(more: object = {}) {
   const { members, options, cluster } = await nodeOptions();
-  const node = await embedRaftNode({ ...options, members, ...GROUP, ...more });
-  closeAfterTest(node);
+  const node = await startNode(members[0], { ...options, members, ...GROUP, ...more });
   const importRows = (text: string, flags = "--key id") => {
     writeFileSync("input", text);
     return run(`table import users input ${flags} ${cluster}`);
@@ -97,7 +94,7 @@ function lines(count: number, fields: object = {}): string {
 }
 
 test("rows survive an export and an import, and a backup gives the same export", async () => {
-  const { node, cluster } = await startNode();
+  const { node, cluster } = await startDatabase();
   await node.commands.fill(3_000);
   expect((await run(`table export users -o first ${cluster}`)).stdout).toBe("first: 3001 rows of users\n");
   const first = readFileSync("first", "utf8");
@@ -133,7 +130,7 @@ test("rows survive an export and an import, and a backup gives the same export",
 });
 
 test("an export ignores later writes, and no part of it looks complete", async () => {
-  const { node, cluster, importRows } = await startNode();
+  const { node, cluster, importRows } = await startDatabase();
   await node.commands.fill(3_000);
   const { stdout: whole } = await run(`table export users ${cluster}`);
   const meanwhile = await run(
@@ -148,7 +145,7 @@ test("an export ignores later writes, and no part of it looks complete", async (
 });
 
 test("an export refuses a damaged backup, another kind of state, an unknown table and an existing file", async () => {
-  const { node, cluster } = await startNode();
+  const { node, cluster } = await startDatabase();
   await node.commands.fill(3_000);
   await run(`snapshot save backup ${cluster}`);
   const backup = readFileSync("backup");
@@ -171,7 +168,7 @@ test("an export refuses a damaged backup, another kind of state, an unknown tabl
 });
 
 test("the status of a backup with a damaged body has its description, and a warning", async () => {
-  const { cluster, importRows } = await startNode();
+  const { cluster, importRows } = await startDatabase();
   await importRows(LARGE_ROWS);
   await run(`snapshot save backup ${cluster}`);
   const { stdout } = await run("snapshot status backup");
@@ -191,7 +188,7 @@ test("the status of a backup with a damaged body has its description, and a warn
 });
 
 test("an import stops at a bad or conflicting row, with all rows before it imported", async () => {
-  const { node, cluster, importRows } = await startNode();
+  const { node, cluster, importRows } = await startDatabase();
   expect(await importRows(`${lines(700)}{"id":9007199254740993}\n{"id":-1}`)).toMatchObject({
     status: ExitStatus.failed,
     stderr: expect.stringMatching(/line 701: JavaScript would round .* 700 rows imported: 700 created/),
@@ -219,7 +216,7 @@ test("an import stops at a bad or conflicting row, with all rows before it impor
 });
 
 test("an import with --if-absent adds the missing rows, and keeps all others", async () => {
-  const { node, importRows } = await startNode();
+  const { node, importRows } = await startDatabase();
   await importRows('{"id":0,"name":"newer"}{"id":600,"name":"newer"}');
   const text = `${lines(700)}{"id":699,"name":"repeated"}`;
   expect((await importRows(text)).stderr).toContain("--if-absent");
@@ -234,7 +231,7 @@ test("an import with --if-absent adds the missing rows, and keeps all others", a
 });
 
 test("an import with --if-absent stops at an existing row if the leader does not know the flag", async () => {
-  const { node, importRows } = await startNode();
+  const { node, importRows } = await startDatabase();
   await importRows('{"id":1,"name":"newer"}');
   const sender = handleOf(node)?.batches ?? expect.fail();
   const send = sender.send.bind(sender);
@@ -250,7 +247,7 @@ test("an import with --if-absent stops at an existing row if the leader does not
 });
 
 test("an import is not called safe to repeat if the correction changes the type of its keys", async () => {
-  const { importRows } = await startNode();
+  const { importRows } = await startDatabase();
   const large = "675127116845989889";
   const mustDelete = /^(?!.*safe to repeat).* 2 rows imported.*delete them/;
   for (const [text, flags, message] of [
@@ -264,7 +261,7 @@ test("an import is not called safe to repeat if the correction changes the type 
 });
 
 test("an import fits its batches into small entries, and names a row that is too large", async () => {
-  const { node, importRows } = await startNode({ nodeLimits: { maxProposalBytes: 16_384 } });
+  const { node, importRows } = await startDatabase({ nodeLimits: { maxProposalBytes: 16_384 } });
   const { stderr } = await importRows(
     `${lines(300, { name: "n".repeat(50) })}{"id":-1,"name":"${"n".repeat(20_000)}"}`,
   );
@@ -273,7 +270,7 @@ test("an import fits its batches into small entries, and names a row that is too
 });
 
 test("Ctrl-C ends an import that waits for input, which reports its rows", async () => {
-  const { node, cluster } = await startNode();
+  const { node, cluster } = await startDatabase();
   const stdin = new PassThrough();
   replace(process, "stdin", stdin);
   const others = process.listeners("SIGINT");
@@ -289,8 +286,7 @@ test("Ctrl-C ends an import that waits for input, which reports its rows", async
 
 test("with many groups, an export needs --group, and the status of a backup adds up the rows", async () => {
   const { members, options, cluster } = await nodeOptions();
-  const host = await startRaftHost({ ...options, peers: members, group: () => GROUP });
-  closeAfterTest(host);
+  const host = await startHost(members[0], { ...options, peers: members, group: () => GROUP });
   for (const id of [1, 2]) await (await host.createGroup({ id, members })).commands.fill(id);
   await run(`snapshot save backup ${cluster}`);
   expect((await run("snapshot status backup")).stdout).toMatch(/\ntable +users: 5 rows\n$/);
@@ -320,10 +316,9 @@ test.each(["one group", "many groups"])(
       ...options,
       access: { tokensFile: resolve("tokens.toml"), peerTokenFile: resolve("peer") },
     };
-    if (kind === "one group") closeAfterTest(await embedRaftNode({ ...secured, members, ...GROUP }));
+    if (kind === "one group") await startNode(members[0], { ...secured, members, ...GROUP });
     else {
-      const host = await startRaftHost({ ...secured, peers: members, group: () => GROUP });
-      closeAfterTest(host);
+      const host = await startHost(members[0], { ...secured, peers: members, group: () => GROUP });
       await host.createGroup({ id: 1, members });
     }
     const exportAs = (role: string, flags = "") =>

@@ -4,13 +4,12 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { runProgram } from "../../../src/cli/program.js";
-import { defineDatabase, embedRaftNode, table } from "../../../src/index.js";
+import { defineDatabase, table } from "../../../src/index.js";
 import type { TableKey } from "../../../src/machine/tables/table-keys.js";
 import { toJsonText } from "../../../src/protocol/values/json-text.js";
-import { DEFAULT_LIMITS, SILENT } from "../../../src/raft/runtime/options.js";
-import { addressesFor, TICK_MS } from "../../server/services/nodes.js";
+import { DEFAULT_LIMITS } from "../../../src/raft/runtime/options.js";
+import { startCluster, TICK_MS } from "../../support/nodes.js";
 import { propertyRuns } from "../../support/property.js";
-import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { anyKey, anyValue } from "./random-rows.js";
 
@@ -34,24 +33,17 @@ async function startDatabase(count: number, limits: object) {
     },
     queries: { both: ({ rows, copy }) => [[...rows.range()], [...copy.range()]] },
   });
-  const members = await addressesFor(count);
-  const nodes = await Promise.all(
-    members.map(async ({ id, address }) => {
-      const node = await embedRaftNode({
-        ...{ id, listen: address, members, machine, clusterId: "rows", dataDir: temporaryFolder() },
-        ...{ logger: SILENT, tickIntervalMs: TICK_MS, callBudget: { defaultDeadlineMs: 60_000 }, ...limits },
-      });
-      closeAfterTest(node);
-      return node;
-    }),
-  );
-  const node = nodes[0] ?? expect.fail();
+  const { replica: node, address } = await startCluster(count, {
+    machine,
+    tickIntervalMs: TICK_MS,
+    ...limits,
+  });
   const file = join(temporaryFolder(), "rows.jsonl");
 
   async function run(...args: string[]): Promise<void> {
     const notes: string[] = [];
     const output = { line: () => {}, bytes: () => {}, note: (text: string) => void notes.push(text) };
-    const cluster = ["-e", members[0]?.address ?? "", "--deadline-ms", "60000"];
+    const cluster = ["-e", address, "--deadline-ms", "60000"];
     expect([await runProgram(["table", ...args, ...cluster], output), notes]).toEqual([0, []]);
   }
 

@@ -8,14 +8,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { TableService, WriteRowsRequestSchema } from "../../../src/gen/service_pb.js";
-import {
-  defineDatabase,
-  embedRaftNode,
-  type Machine,
-  type MachineGroup,
-  startRaftHost,
-  table,
-} from "../../../src/index.js";
+import { defineDatabase, type Machine, type MachineGroup, table } from "../../../src/index.js";
 import { parseBatch } from "../../../src/machine/database/operator/parse-batch.js";
 import { DATABASE_VERSION } from "../../../src/machine/formats.js";
 import { encodeCommand } from "../../../src/machine/ledger/entry-format.js";
@@ -25,16 +18,10 @@ import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runAlone } from "../../e2e/support.js";
 import { first } from "../../machine/command-machines/migration/releases.js";
-import {
-  addressesFor,
-  refusalOf,
-  type TestAddress,
-  TICK_MS,
-  transportTo,
-} from "../../server/services/nodes.js";
+import { refusalOf, transportTo } from "../../support/calls.js";
+import { addressesFor, startHost, startNode, type TestAddress, TICK_MS } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { portOf } from "../../support/ports.js";
-import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { type Ran, runInProcess } from "../recorded-output.js";
 
@@ -67,11 +54,8 @@ const machine = defineDatabase({
 
 const withoutIndexes = defineDatabase({ tables: { jobs: table<string, Job>() }, commands: {} });
 
-async function embed<M extends Machine>(at: TestAddress, definition: M, options: object) {
-  const place = { id: at.id, clusterId: "rows", listen: at.address, dataDir: temporaryFolder() };
-  const node = await embedRaftNode({ ...place, machine: definition, logger: SILENT, ...GROUP, ...options });
-  closeAfterTest(node);
-  return node;
+function embed<M extends Machine>(at: TestAddress, definition: M, options: object) {
+  return startNode<M>(at, { clusterId: "rows", machine: definition, logger: SILENT, ...GROUP, ...options });
 }
 
 function callsTo({ address }: TestAddress) {
@@ -91,7 +75,7 @@ function callsTo({ address }: TestAddress) {
 
 /** One node, which `restart` starts again on the same folder. */
 async function single<M extends Machine>(definition: M, options: object = {}) {
-  const [at = expect.fail()] = await addressesFor(1);
+  const [at] = await addressesFor(1);
   const own = { members: [at], dataDir: temporaryFolder(), tickIntervalMs: 5, ...options };
   const node = await embed(at, definition, own);
   const restart = <Next extends Machine>(next: Next, more: object = {}) =>
@@ -496,22 +480,20 @@ test.each(["its own listener", "a mounted listener"])(
   async (kind) => {
     const members = await addressesFor(2);
     const hosts = await Promise.all(
-      members.map(async ({ id, address }) => {
+      members.map(async (at) => {
         const isMounted = kind === "a mounted listener";
-        const listen = isMounted ? ({ listen: false, advertise: address } as const) : { listen: address };
-        const place = { id, clusterId: "rows", dataDir: temporaryFolder(), ...listen };
-        const host = await startRaftHost({ ...place, machine, group: () => GROUP, logger: SILENT });
+        const mounted = isMounted && ({ listen: false, advertise: at.address } as const);
+        const host = await startHost(at, { ...mounted, machine, group: () => GROUP, logger: SILENT });
         if (isMounted) {
-          const server = await SERVERS.connectNodeAdapter(host.adapterOptions(), portOf(address));
+          const server = await SERVERS.connectNodeAdapter(host.adapterOptions(), portOf(at.address));
           onTestFinished(() => server.close());
         }
-        closeAfterTest(host);
         return host;
       }),
     );
     await Promise.all(hosts.flatMap((host) => [7, 8].map((id) => host.createGroup({ id, members }))));
     for (const at of members) await callsTo(at).lines("put", "notes", `${at.id}`, "0", "--group", "7");
-    const { lines, run } = callsTo(members[0] ?? expect.fail());
+    const { lines, run } = callsTo(members[0]);
     expect(await lines("scan", "notes", "--group", "7")).toEqual(["1\t0", "2\t0"]);
     expect(await lines("scan", "notes", "--group", "8")).toEqual([]);
     expect((await run("table", "list")).notes).toContain("select a group with --group");
@@ -519,7 +501,7 @@ test.each(["its own listener", "a mounted listener"])(
 );
 
 test("an import that reaches no node gives its advice once", async () => {
-  const [{ address } = expect.fail()] = await addressesFor(1);
+  const [{ address }] = await addressesFor(1);
   const file = join(temporaryFolder(), "rows.jsonl");
   writeFileSync(file, '{"key":1,"value":1}');
   const { notes } = await runInProcess(

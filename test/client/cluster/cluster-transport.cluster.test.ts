@@ -15,19 +15,13 @@ import {
   resumeStream,
 } from "../../../src/client.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { commandOptions, RaftNodeError, startRaftHost } from "../../../src/index.js";
+import { commandOptions, RaftNodeError } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
-import {
-  addressesFor,
-  errorOf,
-  PROTOCOLS,
-  serve,
-  startWords,
-  transportTo,
-} from "../../server/services/nodes.js";
 import { Topics } from "../../server/services/own-service.js";
 import { startWordCluster, type WordClusterOptions } from "../../server/services/word-cluster.js";
+import { errorOf, PROTOCOLS, serve, transportTo } from "../../support/calls.js";
+import { addressesFor, startHost, startWords } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -311,20 +305,15 @@ test("without a node, a call ends with its deadline, its signal or the transport
 test("calls reach the node that has their group", async () => {
   const members = await addressesFor(2);
   const hosts = await Promise.all(
-    members.map(({ id, address }) =>
-      startRaftHost({
-        id,
-        clusterId: "groups",
-        dataDir: temporaryFolder(),
-        listen: address,
+    members.map((at) =>
+      startHost(at, {
         group: () => ({
           stateMachine: () => new TextStateMachine(),
-          routes: () => (router) => router.rpc(Topics.method.create, () => ({ value: `${id}` })),
+          routes: () => (router) => router.rpc(Topics.method.create, () => ({ value: `${at.id}` })),
         }),
       }),
     ),
   );
-  for (const host of hosts) onTestFinished(() => host.close());
   await hosts[1]?.createGroup({ id: 7, members: members.slice(1) });
   const endpoints = members.map(({ address }) => address);
   expect((await clientOf(endpoints, { group: 7 }).create({})).value).toBe("2");

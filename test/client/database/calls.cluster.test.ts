@@ -9,14 +9,14 @@ import { assert, describe, expect, expectTypeOf, onTestFinished, test, vi } from
 import { z } from "zod";
 import { ChangesCompacted, CommandFailed, clusterTransport, RaftNodeError } from "../../../src/client.js";
 import { DatabaseService, ReadConsistency } from "../../../src/gen/service_pb.js";
-import { type Replica, startRaftHost } from "../../../src/index.js";
+import type { Replica } from "../../../src/index.js";
 import { decodeValue } from "../../../src/protocol/values/plain-data.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { unknownGroup } from "../../../src/raft/transport/group-routing.js";
-import { addressesFor, refusalOf, transportTo } from "../../server/services/nodes.js";
+import { refusalOf, transportTo } from "../../support/calls.js";
 import { failureOf } from "../../support/failure.js";
+import { addressesFor, startHost } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
-import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { collect, connectShop, expose, PATIENT, shop, startShop, startShopNode } from "./shop.js";
 
@@ -333,12 +333,10 @@ test.each(["own", "mounted"])(
   "each group of a host has its own state and list, on a listener that is %s",
   async (kind) => {
     const members = await addressesFor(1);
-    const { address } = members[0] ?? expect.fail();
-    const host = await startRaftHost({
-      id: 1,
+    const [{ address }] = members;
+    const host = await startHost(members[0], {
       clusterId: "shop",
-      dataDir: temporaryFolder(),
-      ...(kind === "own" ? { listen: address } : { listen: false, advertise: address }),
+      ...(kind === "mounted" && { listen: false, advertise: address }),
       logger: SILENT,
       machine: shop,
       expose: { ...expose, authorize: ({ group, kind }) => group === 1n || kind === "command" },
@@ -348,7 +346,6 @@ test.each(["own", "mounted"])(
       const server = await SERVERS.connectNodeAdapter(host.adapterOptions(), host.address.port);
       onTestFinished(() => server.close());
     }
-    closeAfterTest(host);
     await Promise.all([1, 2, 3].map((id) => host.createGroup({ id, members })));
     const [one, two, three] = [1, 2, 3].map((group) => connectShop([address], { group }));
     const feed = one?.changes();

@@ -9,7 +9,8 @@ import { NO_LEADER, toConnectError } from "../../../src/protocol/connect-errors.
 import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";
-import { addressesFor, refusalOf, transportTo } from "../../server/services/nodes.js";
+import { refusalOf, transportTo } from "../../support/calls.js";
+import { addressesFor } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { collect, connectShop, PATIENT, type shop, startShop, startShopNode } from "./shop.js";
@@ -19,7 +20,7 @@ const TEA = { item: "tea", count: 1 };
 describe.each(["a page", "a Node.js client"])("the feed of %s that has had no change yet", (kind) => {
   /** Returns a feed whose two nodes have stopped, and a function that starts the first and writes beyond the feed's position. */
   async function interrupted() {
-    const [at = expect.fail(), other = expect.fail(), http = expect.fail()] = await addressesFor(3);
+    const [at, other, http] = await addressesFor(3);
     const [dataDir, otherDir] = [temporaryFolder(), temporaryFolder()];
     const start = (folder: string, members = [at, other]) =>
       startShopNode(at, members, { dataDir: folder, http: http.address });
@@ -198,7 +199,7 @@ describe("the tables of a feed", () => {
 
   test("cause a warning if they were not named, and a deployment adds one", async () => {
     const warnings = warningsAbout("secrets");
-    const [at = expect.fail()] = await addressesFor(1);
+    const [at] = await addressesFor(1);
     const dataDir = temporaryFolder();
     const before = await startShopNode(at, [at], { dataDir });
     await before.commands.add(TEA);

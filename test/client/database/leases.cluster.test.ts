@@ -6,12 +6,9 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { whileActive } from "../../../examples/database/active-worker.js";
 import * as registry from "../../../examples/database/registry.js";
 import { type ClusterTransportOptions, connectDatabase, type LeaseRun } from "../../../src/client.js";
-import { type EmbedMachineOptions, embedRaftNode, type Machine } from "../../../src/index.js";
-import { SILENT } from "../../../src/raft/runtime/options.js";
+import type { EmbedMachineOptions, Machine } from "../../../src/index.js";
 import { machine, workersRelease } from "../../machine/leases/workers.js";
-import { addressesFor, TICK_MS } from "../../server/services/nodes.js";
-import { closeAfterTest } from "../../support/teardown.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
+import { startCluster } from "../../support/nodes.js";
 import { PATIENT } from "./shop.js";
 
 /** No lease with this TTL expires during a test. */
@@ -23,26 +20,12 @@ async function start<M extends Machine>(
   options: Pick<EmbedMachineOptions<M>, "machine" | "expose" | "forwarding">,
   size = 1,
 ) {
-  const members = await addressesFor(size);
-  const replicas = await Promise.all(
-    members.map(({ id }) =>
-      embedRaftNode<M>({
-        ...options,
-        id,
-        members,
-        clusterId: "workers",
-        dataDir: temporaryFolder(),
-        http: "127.0.0.1:0",
-        logger: SILENT,
-        tickIntervalMs: size === 1 ? 10 : TICK_MS,
-        shutdownGraceMs: 100,
-        callBudget: { defaultDeadlineMs: PATIENT.deadlineMs },
-      }),
-    ),
-  );
-  for (const replica of replicas) closeAfterTest(replica);
+  const { endpoints, replicas, replica } = await startCluster<M>(size, {
+    ...options,
+    clusterId: "workers",
+    http: "127.0.0.1:0",
+  });
   const connect = (own: Partial<ClusterTransportOptions> = {}) => {
-    const endpoints = members.map(({ address }) => address);
     const db = connectDatabase<M>({ endpoints, clusterId: "workers", ...PATIENT, ...own });
     onTestFinished(() => db.close());
     return db;
@@ -60,7 +43,6 @@ async function start<M extends Machine>(
     );
     return response.json();
   };
-  const replica = replicas[0] ?? expect.fail();
   return { replica, db: connect(), connect, post };
 }
 

@@ -5,11 +5,9 @@ import type { Interceptor } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { connectDatabase } from "../../../src/client.js";
-import { defineDatabase, embedRaftNode } from "../../../src/index.js";
+import { defineDatabase } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import { addressesFor } from "../../server/services/nodes.js";
-import { closeAfterTest } from "../../support/teardown.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
+import { startCluster } from "../../support/nodes.js";
 import { PATIENT } from "./shop.js";
 
 const HOOKS = ["then", "toJSON"];
@@ -29,25 +27,14 @@ async function start(names: readonly string[], listed: readonly string[] = names
     commands: each(names, (name) => ({ input: z.unknown(), apply: handler(name) })),
     queries: each(names, handler),
   });
-  const members = await addressesFor(1);
   const warn = vi.fn();
-  const replica = await embedRaftNode({
-    id: 1,
-    clusterId: "names",
-    dataDir: temporaryFolder(),
-    members,
-    machine,
-    expose: { commands: listed, queries: each(listed, () => ({ input: z.unknown() })) },
-    logger: { ...SILENT, warn },
-    tickIntervalMs: 10,
-  });
-  closeAfterTest(replica);
+  const expose = { commands: listed, queries: each(listed, () => ({ input: z.unknown() })) };
+  const { replica, endpoints } = await startCluster(1, { machine, expose, logger: { ...SILENT, warn } });
   const sent: string[] = [];
   const record: Interceptor = (next) => (request) => {
     sent.push(request.method.name);
     return next(request);
   };
-  const endpoints = members.map(({ address }) => address);
   const db = connectDatabase<typeof machine>({ endpoints, interceptors: [record], ...PATIENT });
   onTestFinished(() => db.close());
   const warnedOf = (text: string): string[] =>

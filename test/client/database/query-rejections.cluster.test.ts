@@ -5,20 +5,12 @@ import { assert, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { connectDatabase, errorDetail, rejectionOf } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
-import {
-  CommandRejected,
-  defineDatabase,
-  defineMachine,
-  embedRaftNode,
-  reject,
-  table,
-} from "../../../src/index.js";
+import { CommandRejected, defineDatabase, defineMachine, reject, table } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { testCluster } from "../../../src/testing.js";
-import { addressesFor, transportTo } from "../../server/services/nodes.js";
+import { transportTo } from "../../support/calls.js";
 import { failureOf } from "../../support/failure.js";
-import { closeAfterTest } from "../../support/teardown.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
+import { startCluster } from "../../support/nodes.js";
 import { PATIENT } from "./shop.js";
 
 const machine = defineDatabase({
@@ -42,21 +34,12 @@ const machine = defineDatabase({
 });
 
 async function start() {
-  const members = await addressesFor(1);
-  const address = members[0]?.address ?? "";
   const logError = vi.fn();
-  const replica = await embedRaftNode({
-    id: 1n,
-    clusterId: "stock",
-    dataDir: temporaryFolder(),
-    members,
+  const { replica, address } = await startCluster(1, {
     machine,
     expose: { queries: { count: { input: z.string() }, thrown: {}, forgotten: {}, own: {} } },
     logger: { ...SILENT, error: logError },
-    tickIntervalMs: 10,
-    callBudget: { defaultDeadlineMs: PATIENT.deadlineMs },
   });
-  closeAfterTest(replica);
   const db = connectDatabase<typeof machine>({ endpoints: [address], ...PATIENT });
   onTestFinished(() => db.close());
   return { replica, db, address, logError };

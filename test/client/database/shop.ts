@@ -4,17 +4,8 @@ import { UninterpretedOption_NamePartSchema, UninterpretedOptionSchema } from "@
 import { onTestFinished } from "vitest";
 import { z } from "zod";
 import { type ClusterTransportOptions, connectDatabase } from "../../../src/client.js";
-import {
-  defineDatabase,
-  type EmbedMachineOptions,
-  type ExposeConfig,
-  embedRaftNode,
-  table,
-} from "../../../src/index.js";
-import { SILENT } from "../../../src/raft/runtime/options.js";
-import { addressesFor, type TestAddress, TICK_MS } from "../../server/services/nodes.js";
-import { closeAfterTest } from "../../support/teardown.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
+import { defineDatabase, type EmbedMachineOptions, type ExposeConfig, table } from "../../../src/index.js";
+import { addressesFor, quickOptions, startNode, type TestAddress } from "../../support/nodes.js";
 
 export const PATIENT = { deadlineMs: 60_000 };
 
@@ -85,35 +76,18 @@ export const expose: ExposeConfig<typeof shop> = {
 type ShopOptions = Partial<EmbedMachineOptions<typeof shop>>;
 
 /** Starts one node of `members`. */
-export async function startShopNode(
-  at: TestAddress,
-  members: readonly TestAddress[],
-  options: ShopOptions = {},
-) {
-  const replica = await embedRaftNode({
-    id: at.id,
-    clusterId: "shop",
-    dataDir: temporaryFolder(),
-    members,
-    machine: shop,
-    expose,
-    logger: SILENT,
-    // A sole voter cannot lose an election.
-    tickIntervalMs: members.length === 1 ? 10 : TICK_MS,
-    shutdownGraceMs: 100,
-    callBudget: { defaultDeadlineMs: PATIENT.deadlineMs },
-    ...options,
-  });
-  closeAfterTest(replica);
-  return replica;
+export function startShopNode(at: TestAddress, members: readonly TestAddress[], options: ShopOptions = {}) {
+  return startNode(at, { ...quickOptions(members), clusterId: "shop", machine: shop, expose, ...options });
 }
 
 /** Starts a cluster of one node, and a client. */
 export async function startShop(options: ShopOptions = {}) {
-  const members = await addressesFor(1);
-  const [at = { id: 1n, address: "" }] = members;
-  const replica = await startShopNode(at, members, options);
-  return { replica, address: at.address, db: connectShop([at.address]) };
+  const [at] = await addressesFor(1);
+  return {
+    replica: await startShopNode(at, [at], options),
+    address: at.address,
+    db: connectShop([at.address]),
+  };
 }
 
 export function connectShop(endpoints: readonly string[], options: Partial<ClusterTransportOptions> = {}) {

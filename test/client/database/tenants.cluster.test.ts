@@ -10,11 +10,8 @@ import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import { expose, machine } from "../../../examples/database/tenants.js";
 import { connectDatabase } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
-import { embedRaftNode } from "../../../src/index.js";
-import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
-import { addressesFor, TICK_MS } from "../../server/services/nodes.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { startCluster } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { collect, PATIENT } from "./shop.js";
 
@@ -78,28 +75,13 @@ function waysTo(address: string): ((token: string) => Tenant)[] {
   ];
 }
 
-async function startCluster() {
+async function startNotes() {
   const folder = temporaryFolder();
   const access = { tokensFile: join(folder, "tokens.toml"), peerTokenFile: join(folder, "peer.token") };
   writeFileSync(access.tokensFile, Object.values(TOKENS).flatMap(tokenLines).join("\n"));
   writeFileSync(access.peerTokenFile, TOKENS.peer.token, { mode: 0o600 });
-  const members = await addressesFor(3);
-  const options = {
-    clusterId: "notes",
-    members,
-    machine,
-    expose,
-    access,
-    logger: SILENT,
-    tickIntervalMs: TICK_MS,
-  };
-  const replicas = await Promise.all(
-    members.map(({ id }) =>
-      embedRaftNode({ ...options, id, dataDir: temporaryFolder(), shutdownGraceMs: 100 }),
-    ),
-  );
-  for (const replica of replicas) closeAfterTest(replica);
-  return { nodes: replicas.map(({ node }) => node), endpoints: members.map(({ address }) => address) };
+  const { replicas, endpoints } = await startCluster(3, { clusterId: "notes", machine, expose, access });
+  return { nodes: replicas.map(({ node }) => node), endpoints };
 }
 
 async function expectSeparate(owner: Tenant, ownerName: string, other: Tenant, title: string): Promise<void> {
@@ -113,7 +95,7 @@ async function expectSeparate(owner: Tenant, ownerName: string, other: Tenant, t
 }
 
 test("no tenant reaches another's rows, results or feed, on any node or protocol, while leaders change", async () => {
-  const { nodes, endpoints } = await startCluster();
+  const { nodes, endpoints } = await startNotes();
   const worker = connectDatabase<typeof machine, typeof expose>({
     endpoints,
     token: TOKENS.worker.token,

@@ -8,13 +8,12 @@ import { Code, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { DatabaseService, DatabaseViewResponseSchema } from "../../../src/gen/service_pb.js";
-import { startRaftHost } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { transportTo } from "../../server/services/nodes.js";
+import { transportTo } from "../../support/calls.js";
+import { startHost } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
-import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TestProcess } from "../../support/test-process.js";
 import { NODE, oneAddress } from "./job-nodes.js";
@@ -148,17 +147,15 @@ test.each(["own", "mounted"])(
   "each group of a host has its own views, on a listener that is %s",
   async (kind) => {
     const { members, address, connect } = await oneAddress();
-    const host = await startRaftHost({
+    const host = await startHost(members[0], {
       ...NODE,
-      dataDir: temporaryFolder(),
-      ...(kind === "own" ? { listen: address } : { listen: false, advertise: address }),
+      ...(kind === "mounted" && { listen: false, advertise: address }),
       group: () => ({ tickIntervalMs: 10 }),
     });
     if (kind === "mounted") {
       const server = await SERVERS.connectNodeAdapter(host.adapterOptions(), host.address.port);
       onTestFinished(() => server.close());
     }
-    closeAfterTest(host);
     const follow = async (id: number) => {
       const group = await host.createGroup({ id, members });
       const view = await connect({ group: id, deadlineMs: 1_000 }).views.ofWorker(7, PATIENT);

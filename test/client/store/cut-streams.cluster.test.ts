@@ -2,8 +2,9 @@
 // pass as complete.
 
 import { expect, onTestFinished, test } from "vitest";
-import { freePorts, TestCluster } from "../../store/cluster.js";
+import { TestCluster } from "../../store/cluster.js";
 import { clientOf } from "../../support/client.js";
+import { freePorts } from "../../support/ports.js";
 import { relayTo } from "../../support/relay.js";
 
 const VALUE_BYTES = 20_000;

@@ -16,10 +16,11 @@ import type { EmbedMachineOptions } from "../../../src/server/embed-options.js";
 import { type EmbeddedReplica, embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { errorOf } from "../../support/calls.js";
+import { onceAllRespond, TICK_MS } from "../../support/nodes.js";
 import { freePorts } from "../../support/ports.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { errorOf, onceAllRespond, TICK_MS } from "../services/nodes.js";
 
 const PATIENT = { deadlineMs: 60_000 };
 /** A long election timeout gives calls time to arrive before a cluster forms, however busy the machine is. */

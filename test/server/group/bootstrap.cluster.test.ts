@@ -1,12 +1,9 @@
 // Processes that were given different members or initial states for a group, with real LMDB and local HTTP/2.
 
 import { expect, test } from "vitest";
-import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { closeAfterTest } from "../../support/teardown.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
+import { addressesFor, startNode } from "../../support/nodes.js";
 import { byId, createEverywhere, membersOf, SHARD, start, startHosts, textOf } from "../host/hosts.js";
-import { addressesFor, type TestAddress } from "../services/nodes.js";
 
 const FAST = { ...SHARD, tickIntervalMs: 20 };
 
@@ -43,16 +40,9 @@ test("doctor reports groups with the same id that were bootstrapped differently"
 
 test("a single group reports a node with other initial members, and accepts it once added", async () => {
   const [first, second] = await addressesFor(2);
-  if (first === undefined || second === undefined) throw new Error("expected two addresses");
-  const embed = async ({ id, address }: TestAddress, members: readonly TestAddress[]) => {
-    const options = { id, members, listen: address, clusterId: "single", dataDir: temporaryFolder() };
-    const node = await embedRaftNode({ ...FAST, ...options });
-    closeAfterTest(node);
-    return node;
-  };
-  const alone = await embed(first, [first]);
+  const alone = await startNode(first, { ...FAST, members: [first] });
   await alone.write("first");
-  const newcomer = await embed(second, [first, second]);
+  const newcomer = await startNode(second, { ...FAST, members: [first, second] });
   const doctor = async () => (await runInProcess("doctor", "--endpoints", first.address)).lines.join("\n");
   await expect.poll(doctor).toMatch(/problem +identity .*bootstrapped .*: node 1 \| node 2/);
   await alone.node.addLearner(second.id, second.address);

@@ -7,9 +7,8 @@ import { embedRaftNode, type Machine, startRaftHost } from "../../../src/index.j
 import { replay } from "../../../src/testing.js";
 import { first, inMemory } from "../../machine/command-machines/migration/releases.js";
 import { watchedLogger } from "../../raft/storage/support.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { ANY_PORT, addressesFor, startNode } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { addressesFor } from "../services/nodes.js";
 
 const edited = inMemory((amount) => 100 * amount);
 const DEPOSIT = { name: "ada", amount: 1 };
@@ -26,15 +25,9 @@ test.each([
   ["all nodes", 0],
 ])("if %s close just after a write, they keep it under an edited handler", async (_, staying) => {
   const [folder, members] = [temporaryFolder(), await addressesFor(3)];
-  const start = async (id: bigint, machine: typeof first) => {
-    const options = { id, clusterId: "bank", dataDir: join(folder, `${id}`), members, machine };
-    const replica = await embedRaftNode({
-      ...options,
-      callBudget: GROUP.callBudget,
-      shutdownGraceMs: 10_000,
-    });
-    closeAfterTest(replica);
-    return replica;
+  const start = (id: bigint, machine: typeof first) => {
+    const options = { dataDir: join(folder, `${id}`), members, machine, callBudget: GROUP.callBudget };
+    return startNode(members[Number(id) - 1] ?? expect.fail(), { ...options, shutdownGraceMs: 10_000 });
   };
   const replicas = await Promise.all(members.map(({ id }) => start(id, first)));
   for (const { commands } of replicas) await commands.deposit(DEPOSIT);
@@ -48,14 +41,7 @@ test.each([
 
 test("a node that is closed while its leader task sends commands logs no error", async () => {
   const logger = watchedLogger();
-  const replica = await embedRaftNode({
-    ...HOST,
-    ...GROUP,
-    members: SELF,
-    dataDir: temporaryFolder(),
-    machine: first,
-    logger,
-  });
+  const replica = await startNode(ANY_PORT, { ...GROUP, members: SELF, machine: first, logger });
   await new Promise((working) =>
     replica.whileLeader(async ({ signal }) => {
       for (;;) working(await replica.commands.deposit(DEPOSIT, { signal }));

@@ -10,9 +10,7 @@ import {
   defineDatabase,
   defineDurableMachine,
   defineMachine,
-  embedRaftNode,
   type RaftGroup,
-  startRaftHost,
   type Table,
   table,
 } from "../../../src/index.js";
@@ -24,13 +22,12 @@ import { damagedRecord } from "../../../src/raft/storage/storage-fault.js";
 import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";
 import { KvStore } from "../../../src/store/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
-import { startPlacementCenter } from "../../../src/store/server.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
+import { startStore } from "../../store/cluster.js";
 import { failEachFileOperation } from "../../support/failing-files.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { ANY_PORT, addressesFor, startHost, startNode } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { addressesFor } from "../services/nodes.js";
 
 const SELF = [{ id: 1, address: "127.0.0.1:7001" }];
 const GROUP = { tickIntervalMs: 30, callBudget: { defaultDeadlineMs: 60_000 } };
@@ -75,8 +72,7 @@ interface Subject {
 }
 
 function hostOptions() {
-  const listeners = { listen: "127.0.0.1:0", http: "127.0.0.1:0" };
-  return { id: 1, clusterId: "c", ...listeners, dataDir: temporaryFolder(), logger: new RecordingLogger() };
+  return { clusterId: "c", http: "127.0.0.1:0", dataDir: temporaryFolder(), logger: new RecordingLogger() };
 }
 
 async function statusOf(
@@ -102,8 +98,7 @@ async function expectUnready(address: { readonly port: number } | undefined): Pr
 async function startDatabase() {
   const options = hostOptions();
   const expose = { queries: { get: { input: z.string() } } };
-  const group = await embedRaftNode({ ...options, ...GROUP, members: SELF, machine: database, expose });
-  closeAfterTest(group);
+  const group = await startNode(ANY_PORT, { ...options, ...GROUP, members: SELF, machine: database, expose });
   return {
     ...options,
     group,
@@ -118,8 +113,7 @@ async function startDatabase() {
 
 async function startMigrated(): Promise<Subject> {
   const options = hostOptions();
-  const group = await embedRaftNode({ ...options, ...GROUP, members: SELF, machine: migrated });
-  closeAfterTest(group);
+  const group = await startNode(ANY_PORT, { ...options, ...GROUP, members: SELF, machine: migrated });
   return {
     ...options,
     group,
@@ -133,8 +127,7 @@ async function startMigrated(): Promise<Subject> {
 async function startStoreAmongGroups(): Promise<Subject> {
   const options = hostOptions();
   const stateMachine = (dir: string) => KvStateMachine.open({ dir, flushDelayMs: 10 });
-  const host = await startRaftHost({ ...options, group: () => ({ ...GROUP, stateMachine }) });
-  closeAfterTest(host);
+  const host = await startHost(ANY_PORT, { ...options, group: () => ({ ...GROUP, stateMachine }) });
   const group = await host.createGroup({ id: 1, members: SELF });
   const other = await host.createGroup({ id: 2, members: SELF });
   return {
@@ -152,13 +145,11 @@ async function startStoreAmongGroups(): Promise<Subject> {
 
 async function startCenter() {
   const options = hostOptions();
-  const center = await startPlacementCenter({ ...options, members: SELF });
-  closeAfterTest(center);
+  const { center, address } = await startStore({ ...options, members: SELF });
   const { node, store, httpAddress } = center;
-  await expect.poll(() => node.isLeader).toBe(true);
   return {
     ...options,
-    address: `127.0.0.1:${center.address.port}`,
+    address,
     group: { node, stateMachine: store },
     file: join(options.dataDir, "kv", "state.mdb"),
     put: (key: string) => node.propose(encodeSet(key, Buffer.from(valueFor(key))), { deadlineMs: 60_000 }),
@@ -300,11 +291,9 @@ test("a backup through etcd's API that meets a damaged row fails with a code tha
 
 test("doctor names a node that has failed, if its program keeps running", async () => {
   const members = await addressesFor(1);
-  const listen = members[0]?.address ?? "";
-  const replica = await embedRaftNode({ ...hostOptions(), listen, members, machine: database });
-  closeAfterTest(replica);
+  const replica = await startNode(members[0], { ...hostOptions(), members, machine: database });
   replica.node.fail(new Error("EIO"));
-  const { lines } = await runInProcess("doctor", "--endpoints", listen, "--deadline-ms", "60000");
+  const { lines } = await runInProcess("doctor", "--endpoints", members[0].address, "--deadline-ms", "60000");
   expect(lines).toContainEqual(expect.stringMatching(/^problem .*node 1.* has failed/));
 });
 

@@ -9,11 +9,9 @@ import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import { defineDurableMachine, table } from "../../../src/machine/index.js";
 import { openMachine } from "../../../src/machine/open-machine.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports.js";
-import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { addressesFor, startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { addressesFor } from "../services/nodes.js";
 
 const GROUPS = [7, 8];
 const machine = defineDurableMachine({ tables: { seats: table<string, string>() }, commands: {} });
@@ -35,15 +33,11 @@ test.each(KINDS)(
 
     /** Runs a node until its groups have applied something. Returns the errors of those that do not open. */
     async function run(dataDir: string, clusterId: string): Promise<string[]> {
-      const listen = members[0]?.address ?? "";
-      const host = await startRaftHost({
-        id: 1,
+      const host = await startHost(members[0], {
         dataDir,
         clusterId,
-        listen,
         group: () => ({ stateMachine, stateDir }),
       });
-      closeAfterTest(host);
       for (const id of GROUPS) {
         const group = await host.createGroup({ id, members }).catch(() => undefined);
         await group?.read(() => {}, { deadlineMs: 60_000 });

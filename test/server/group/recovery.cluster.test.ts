@@ -5,32 +5,20 @@ import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
 import { NodeRemoved } from "../../../src/raft/runtime/errors.js";
-import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
-import { freePorts } from "../../store/cluster.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { refusalOf, transportTo } from "../../support/calls.js";
+import type { TestAddress } from "../../support/nodes.js";
+import { addressesFor, onceAllRespond, startWords } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { TextStateMachine } from "../../support/text-state-machine.js";
-import { onceAllRespond, refusalOf, transportTo } from "../services/nodes.js";
 
-async function embed(id: bigint, ports: readonly number[], dataDir: string) {
-  const members = ports.map((port, at) => ({ id: BigInt(at + 1), address: `127.0.0.1:${port}` }));
-  const embedded = await embedRaftNode({
-    id,
-    clusterId: "recovery",
-    dataDir: join(dataDir, `${id}`),
-    listen: { host: "127.0.0.1", port: ports[Number(id) - 1] ?? 0 },
-    members,
-    stateMachine: async () => new TextStateMachine(),
-    tickIntervalMs: 100,
-  });
-  closeAfterTest(embedded);
-  return embedded;
+function embed(id: bigint, members: readonly TestAddress[], folder: string) {
+  const at = members[Number(id) - 1] ?? expect.fail();
+  return startWords(at, { dataDir: join(folder, `${id}`), members, tickIntervalMs: 100 });
 }
 
 test("a removed node refuses to restart, and the group keeps working", async () => {
   const dataDir = temporaryFolder();
-  const ports = await freePorts(3);
-  const nodes = await Promise.all([1n, 2n, 3n].map((id) => embed(id, ports, dataDir)));
+  const members = await addressesFor(3);
+  const nodes = await Promise.all([1n, 2n, 3n].map((id) => embed(id, members, dataDir)));
   const leaderId = await nodes[0]?.node.leaderKnown({ deadlineMs: 20_000 });
   const leader = nodes.find(({ node }) => node.id === leaderId);
   const removedNode = nodes.find(({ node }) => node.id !== leaderId);
@@ -39,7 +27,7 @@ test("a removed node refuses to restart, and the group keeps working", async () 
   await onceAllRespond(() => leader.node.removeNode(removedNode.node.id, { deadlineMs: 20_000 }));
   expect((await events.next()).value).toMatchObject({ removed: true });
   await removedNode.close();
-  const again = embed(removedNode.node.id, ports, dataDir);
+  const again = embed(removedNode.node.id, members, dataDir);
   await expect(again).rejects.toBeInstanceOf(NodeRemoved);
   await expect(again).rejects.toThrow("must not start again");
   expect((await leader.node.propose(Buffer.from("still here"))).index).toBeGreaterThan(0n);
@@ -50,8 +38,8 @@ test.each([
   ["its peers have restarted", true],
 ])("a node removed while down rejects calls with notMember: %s", async (_, startAnew) => {
   const dataDir = temporaryFolder();
-  const ports = await freePorts(3);
-  const nodes = await Promise.all([1n, 2n, 3n].map((id) => embed(id, ports, dataDir)));
+  const members = await addressesFor(3);
+  const nodes = await Promise.all([1n, 2n, 3n].map((id) => embed(id, members, dataDir)));
   const leaderId = await nodes[0]?.node.leaderKnown({ deadlineMs: 20_000 });
   const leader = nodes.find(({ node }) => node.id === leaderId);
   const removedNode = nodes.find(({ node }) => node.id !== leaderId);
@@ -64,9 +52,9 @@ test.each([
     const others = nodes.filter((each) => each !== removedNode);
     await expect.poll(() => others.map(({ node }) => node.membership.index)).toEqual([index, index]);
     await Promise.all(others.map((other) => other.close()));
-    await Promise.all(others.map(({ node }) => embed(node.id, ports, dataDir)));
+    await Promise.all(others.map(({ node }) => embed(node.id, members, dataDir)));
   }
-  const again = await embed(removedNode.node.id, ports, dataDir);
+  const again = await embed(removedNode.node.id, members, dataDir);
   const refusal = await refusalOf(createClient(RaftAdminService, transportTo(again)).transferLeader({}));
   expect(refusal.reason).toBe("notMember");
   expect(again.node.isMember).toBe(false);

@@ -2,14 +2,7 @@
 
 import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import {
-  defineDatabase,
-  embedRaftNode,
-  type RaftGroup,
-  type RaftHost,
-  startRaftHost,
-  table,
-} from "../../../src/index.js";
+import { defineDatabase, type RaftGroup, type RaftHost, table } from "../../../src/index.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports.js";
 import { SpaceGuard } from "../../../src/raft/storage/space-guard.js";
 import { StateEnvironment } from "../../../src/raft/storage/state/state-environment.js";
@@ -17,9 +10,8 @@ import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { collectGarbage } from "../../support/garbage.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { addressesFor, startHost, startNode, type TestAddress } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { addressesFor, type TestAddress } from "../services/nodes.js";
 
 const MIB = 1024 * 1024;
 const STALL_MS = 200;
@@ -54,31 +46,22 @@ interface Replica {
 
 type Start = (self: TestAddress, members: readonly TestAddress[], dataDir?: string) => Promise<Replica>;
 
-function optionsOf({ id, address }: TestAddress, dataDir = temporaryFolder()) {
-  return {
-    id,
-    clusterId: "c",
-    listen: address,
-    http: "127.0.0.1:0",
-    dataDir,
-    logger: new RecordingLogger(),
-  };
+function optionsOf(dataDir = temporaryFolder()) {
+  return { clusterId: "c", http: "127.0.0.1:0", dataDir, logger: new RecordingLogger() };
 }
 
 const startDatabase: Start = async (self, members, dataDir) => {
-  const options = { ...optionsOf(self, dataDir), balanceLeaders: false };
-  const host = await startRaftHost({ ...options, machine, group: () => GROUP });
-  closeAfterTest(host);
+  const options = { ...optionsOf(dataDir), balanceLeaders: false };
+  const host = await startHost(self, { ...options, machine, group: () => GROUP });
   const group = await host.createGroup({ id: 1, members });
   return { ...options, host, group, put: (...row) => group.commands.put(row), get: group.queries.get };
 };
 
 const startStore: Start = async (self, members, dataDir) => {
-  const options = { ...optionsOf(self, dataDir), balanceLeaders: false };
+  const options = { ...optionsOf(dataDir), balanceLeaders: false };
   const limits = { flushDelayMs: 10, flushBytes: MIB, maxUnflushedBytes: 2 * MIB };
   const stateMachine = (dir: string) => KvStateMachine.open({ dir, ...limits });
-  const host = await startRaftHost({ ...options, group: () => ({ ...GROUP, stateMachine }) });
-  closeAfterTest(host);
+  const host = await startHost(self, { ...options, group: () => ({ ...GROUP, stateMachine }) });
   const group = await host.createGroup({ id: 1, members });
   return {
     ...options,
@@ -114,14 +97,8 @@ function hangStates(folder: string): () => void {
   return release;
 }
 
-async function freeMember(): Promise<TestAddress> {
-  const [self] = await addressesFor(1);
-  if (self === undefined) throw new Error("there is no free port");
-  return self;
-}
-
 async function startAlone(start: Start): Promise<Replica & { readonly self: TestAddress }> {
-  const self = await freeMember();
+  const [self] = await addressesFor(1);
   return { ...(await start(self, [self])), self };
 }
 
@@ -239,10 +216,9 @@ describe.each([
 
 test("a node with one group fails when a write stalls, also beside a host", async () => {
   await startAlone(startDatabase);
-  const self = await freeMember();
-  const options = optionsOf(self);
-  const single = await embedRaftNode({ ...options, ...GROUP, members: [self], machine });
-  closeAfterTest(single);
+  const [self] = await addressesFor(1);
+  const options = optionsOf();
+  const single = await startNode(self, { ...options, ...GROUP, members: [self], machine });
   await single.commands.put(["a", "1"]);
   hangStates(options.dataDir);
   // The previous write may stall first, and this one then fails.

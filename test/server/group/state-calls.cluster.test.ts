@@ -5,23 +5,23 @@ import { getEventListeners } from "node:events";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { LeaderRouter } from "../../../src/raft/routing/leader-router.js";
 import { LocalClient } from "../../../src/raft/routing/local-client.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
 import { commandForwarder } from "../../../src/server/group/command-forwarding.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { transportTo } from "../../support/calls.js";
 import { errorOf, Group } from "../../support/node-harness.js";
+import { ANY_PORT, addressesFor, leaderOf, startGroup, startNode, startWords } from "../../support/nodes.js";
 import { freePorts } from "../../support/ports.js";
 import { Tally } from "../../support/tally.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import type { TextStateMachine } from "../../support/text-state-machine.js";
-import { addressesFor, leaderOf, startGroup, startWords, transportTo } from "../services/nodes.js";
 
 const deadlineMs = 20_000;
 
@@ -171,7 +171,6 @@ test("close waits for reads in progress", async () => {
 
 test("without a majority, a call fails at its deadline and is safe to retry", async () => {
   const [at, away] = await addressesFor(2);
-  if (at === undefined || away === undefined) throw new Error("expected two addresses");
   const isolated = await startWords(at, { members: [at, away] });
   const write = await errorOf(isolated.write("x", { deadlineMs: 300 }));
   expect(write).toMatchObject({ code: "noLeader", outcome: "notApplied" });
@@ -212,7 +211,6 @@ test("cancelling a command that is in the log reports mayBeApplied", async () =>
 
 test("a node that is waiting to be added rejects calls at once", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("expected an address");
   const waiting = await startWords(at);
   expect((await errorOf(waiting.write("x"))).code).toBe("notMember");
   expect((await errorOf(waiting.read(() => 1))).code).toBe("notMember");
@@ -238,18 +236,13 @@ describe("MemoryStateMachine", () => {
     state: Tally = new Tally(),
     compaction = { afterEntries: 20, keepEntries: 5 },
   ) {
-    const embedded = await embedRaftNode({
+    return startNode(ANY_PORT, {
       dataDir,
-      id: 1n,
-      clusterId: "tallies",
-      listen: { host: "127.0.0.1", port: 0 },
       members: [{ id: 1n, address: "127.0.0.1:7001" }],
       stateMachine: () => new MemoryStateMachine(state),
       compaction,
       tickIntervalMs: 20,
     });
-    onTestFinished(() => embedded.close());
-    return embedded;
   }
 
   test("compacts its log up to snapshots and recovers after a restart", async () => {

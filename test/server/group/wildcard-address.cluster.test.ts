@@ -12,12 +12,9 @@ import {
   ProcessReportSchema,
   Role,
 } from "../../../src/gen/service_pb.js";
-import { startRaftHost } from "../../../src/index.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
-import { closeAfterTest } from "../../support/teardown.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
+import { ANY_PORT, startHost, startWords } from "../../support/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { startWords } from "../services/nodes.js";
 
 const WILDCARDS = ["0.0.0.0:7001", "[::]:7001", "[0:0::0]:7001"];
 const OTHERS = ["127.0.0.1:7001", "10.0.0.0:7001", "[::1]:7001"];
@@ -75,16 +72,7 @@ test("a host warns once for all of its groups", async () => {
   const logger = new RecordingLogger();
   const advertise = "0.0.0.0:7001";
   const group = () => ({ stateMachine: () => new TextStateMachine() });
-  const host = await startRaftHost({
-    ...UNMOUNTED,
-    id: 1n,
-    clusterId: "c",
-    dataDir: temporaryFolder(),
-    advertise,
-    logger,
-    group,
-  });
-  closeAfterTest(host);
+  const host = await startHost(ANY_PORT, { ...UNMOUNTED, advertise, logger, group });
   for (const id of [1, 2]) await host.createGroup({ id, members: [{ id: 1n, address: advertise }] });
   expect(warningsOf(logger)).toHaveLength(1);
 });

@@ -2,9 +2,10 @@
 
 import { cpSync, lstatSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
-import { defineMachine, startRaftHost } from "../../../src/index.js";
+import { expect, test } from "vitest";
+import { defineMachine } from "../../../src/index.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { startHost } from "../../support/nodes.js";
 import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
@@ -18,12 +19,8 @@ test("the command refuses to reach a cluster through a copy of a node, but not t
   const folder = temporaryFolder();
   const [elsewhere = "", ...addresses] = (await freePorts(4)).map((port) => `127.0.0.1:${port}`);
   const members = addresses.map((address, at) => ({ id: at + 1, address }));
-  const start = async (id: number, listen: string, name = String(id)) => {
-    const dataDir = join(folder, name);
-    const host = await startRaftHost({ id, clusterId: "test", dataDir, listen, machine });
-    onTestFinished(() => host.close());
-    return host;
-  };
+  const start = (id: number, address: string, name = String(id)) =>
+    startHost({ id: BigInt(id), address }, { dataDir: join(folder, name), machine });
   const hosts = await Promise.all(members.map(({ id, address }) => start(id, address)));
   const groups = await Promise.all(hosts.map((host) => host.createGroup({ id: 1, members })));
   for (const group of groups) await group.commands.add(undefined, PATIENT);

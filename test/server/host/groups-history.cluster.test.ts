@@ -5,16 +5,15 @@ import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import fc from "fast-check";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { newHardState } from "../../../src/raft/core/messages.js";
 import { GroupLogs } from "../../../src/raft/storage/group-logs.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import type { CreateGroupOptions, RaftHost } from "../../../src/server/host/raft-host.js";
-import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
+import { addressesFor, startHost, type TestAddress } from "../../support/nodes.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { addressesFor, type TestAddress } from "../services/nodes.js";
 
 const IDS = [1, 2, 3];
 const KINDS = ["wait", "begin", "split", "write", "write", "cut", "fail", "remove"] as const;
@@ -40,11 +39,8 @@ class TestProcess {
     dataDir: string,
   ): Promise<TestProcess & { host: RaftHost<TextStateMachine> }> {
     const started = new TestProcess(dataDir);
-    const host = await startRaftHost({
+    const host = await startHost(at, {
       dataDir,
-      id: at.id,
-      clusterId: "history",
-      listen: at.address,
       group: () => ({
         stateMachine: () => started.#newMachine(),
         tickIntervalMs: 5,
@@ -53,7 +49,6 @@ class TestProcess {
         callBudget: { defaultDeadlineMs: 20_000 },
       }),
     });
-    onTestFinished(() => host.close());
     return Object.assign(started, { host });
   }
 
@@ -155,7 +150,6 @@ class History {
 
 test("each group's state depends only on its own history", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one");
   const property = fc.asyncProperty(runs, async (chosen) => {
     const dataDir = temporaryFolder();
     const histories = IDS.map((id) => new History(id, at));
@@ -179,7 +173,6 @@ test("each group's state depends only on its own history", async () => {
 
 test("bootstrapping a group keeps its earlier vote", async () => {
   const [at, other] = await addressesFor(2);
-  if (at === undefined || other === undefined) throw new Error("there are two");
   const dataDir = temporaryFolder();
   const logs = await GroupLogs.open({ dir: join(dataDir, "log"), clusterId: "history", nodeId: at.id });
   const log = await logs.openGroup(7n, { snapshots: await SnapshotFiles.open(join(dataDir, "none")) });
@@ -192,7 +185,6 @@ test("bootstrapping a group keeps its earlier vote", async () => {
 
 test("a removal interrupted by a crash leaves a whole group or none", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one");
   const dataDir = temporaryFolder();
   const first = await TestProcess.start(at, dataDir);
   await first.host.createGroup({ id: 7, members: [at], state: Buffer.from(SPLIT_OFF) });
@@ -215,7 +207,6 @@ test("a removal interrupted by a crash leaves a whole group or none", async () =
 
 test("group 0 accepts an initial state too, and keeps it across a restart", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one");
   const dataDir = temporaryFolder();
   const first = await TestProcess.start(at, dataDir);
   const group = await first.host.createGroup({ id: 0, members: [at], state: Buffer.from(SPLIT_OFF) });

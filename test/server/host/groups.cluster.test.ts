@@ -4,16 +4,16 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { GroupState, RaftHostService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
-import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { transportTo } from "../../support/calls.js";
+import { addressesFor, onceAllRespond, startNode } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { BlockedTextStateMachine } from "../../support/text-state-machine.js";
-import { addressesFor, onceAllRespond, transportTo } from "../services/nodes.js";
 import {
   byId,
   createEverywhere,
@@ -49,7 +49,6 @@ describe("many groups in three processes", () => {
 describe("operating many groups", () => {
   test("a restarted process is not ready until its groups have caught up", async () => {
     const [at] = await addressesFor(1);
-    if (at === undefined) throw new Error("no address");
     const { host, dataDir } = await start(at);
     await host.createGroup({ id: 1, members: [at] });
     await host.close();
@@ -182,11 +181,8 @@ describe("operating many groups", () => {
 
 test("a host opens embedRaftNode's data as group 0, next to other groups", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one");
   const dataDir = temporaryFolder();
-  const common = { ...SHARD, dataDir, id: at.id, clusterId: "broker", listen: at.address, members: [at] };
-  const embedded = await embedRaftNode(common);
-  onTestFinished(() => embedded.close());
+  const embedded = await startNode(at, { ...SHARD, dataDir, clusterId: "broker", members: [at] });
   await embedded.write("from before");
   await embedded.close();
 
@@ -261,7 +257,6 @@ describe("a group's lifecycle", () => {
 
   test("a group from a peer is accepted only if there is free space", async () => {
     const [one, two] = await addressesFor(2);
-    if (one === undefined || two === undefined) throw new Error("there are two");
     let freeBytes = 0;
     const warnings: string[] = [];
     const full = await start(two, temporaryFolder(), () => SHARD, {

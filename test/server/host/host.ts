@@ -2,12 +2,12 @@
 
 import { onTestFinished } from "vitest";
 import type { EmbedOptions } from "../../../src/server/embed-options.js";
-import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import type { GroupSettings } from "../../../src/server/group/group-options.js";
 import { HostedGroups } from "../../../src/server/host/groups/hosted-groups.js";
 import type { CheckedHostOptions } from "../../../src/server/process/host-options.js";
 import { prepareProcess } from "../../../src/server/process/host-process.js";
 import { checkHostOptions } from "../../../src/server/process/node-options.js";
+import { ANY_PORT, startWords } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -54,19 +54,8 @@ export async function start(
 }
 
 /** Starts a node that is the only member of its cluster, and closes it with the test. */
-export async function embed(options: Partial<EmbedOptions<TextStateMachine>> = {}) {
-  const embedded = await embedRaftNode({
-    dataDir: options.dataDir ?? temporaryFolder(),
-    id: 1n,
-    clusterId: "embedders",
-    listen: { host: "127.0.0.1", port: 0 },
-    members: [{ id: 1n, address: "127.0.0.1:7001" }],
-    stateMachine: async () => new TextStateMachine(),
-    tickIntervalMs: 20,
-    // A busy machine must not cause a failure.
-    nodeLimits: { defaultDeadlineMs: 60_000 },
-    ...options,
-  });
-  onTestFinished(() => embedded.close());
-  return embedded;
+export function embed(options: Partial<EmbedOptions<TextStateMachine>> = {}) {
+  // A busy machine must not cause a failure.
+  const timing = { tickIntervalMs: 20, nodeLimits: { defaultDeadlineMs: 60_000 } };
+  return startWords(ANY_PORT, { clusterId: "embedders", members: [SELF], ...timing, ...options });
 }

@@ -4,11 +4,9 @@ import { expect } from "vitest";
 import type { Command } from "../../../src/raft/runtime/ports.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import type { RaftHost, RaftHostOptions } from "../../../src/server/host/raft-host.js";
-import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { addressesFor, startHost, type TestAddress } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { addressesFor, type TestAddress } from "../services/nodes.js";
 
 /** Throws on the command "poison". */
 export class FailingTextStateMachine extends TextStateMachine {
@@ -36,10 +34,7 @@ export async function start(
   group: (groupId: bigint, host: RaftHost<TextStateMachine>) => GroupOptions<TextStateMachine> = () => SHARD,
   options: Partial<RaftHostOptions<TextStateMachine>> = {},
 ): Promise<TestHost> {
-  const common = { dataDir, id: at.id, clusterId: "broker", listen: at.address, group };
-  const host = await startRaftHost({ ...common, ...options });
-  closeAfterTest(host);
-  return { at, dataDir, host };
+  return { at, dataDir, host: await startHost(at, { dataDir, clusterId: "broker", group, ...options }) };
 }
 
 export async function startHosts(count: number) {

@@ -9,12 +9,10 @@ import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import type { RaftHost } from "../../../src/server/host/raft-host.js";
-import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { gateOf } from "../../raft/runtime/support.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { addressesFor, startHost, type TestAddress } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { addressesFor, type TestAddress } from "../services/nodes.js";
 
 class Text {
   text = "";
@@ -38,20 +36,16 @@ const PATIENT = { deadlineMs: 20_000 };
 const WAIT = { timeout: 20_000 };
 const INITIAL = "initial state;";
 
-async function start(
-  { id, address }: TestAddress,
+function start(
+  at: TestAddress,
   dataDir: string,
   options: Partial<GroupOptions<Machine>> = {},
 ): Promise<RaftHost<Machine>> {
-  const host = await startRaftHost<Machine>({
-    id,
+  return startHost<Machine>(at, {
     dataDir,
     clusterId: "impaired",
-    listen: address,
     group: () => ({ stateMachine: () => new MemoryStateMachine(new Text()), tickIntervalMs: 30, ...options }),
   });
-  closeAfterTest(host);
-  return host;
 }
 
 function flipBit(file: string, at: number): void {
@@ -160,7 +154,7 @@ test("a replica that differs in one of many groups ends its streams, and is name
   await Promise.all(hosts.map((host) => host.createGroup({ id: 8, members })));
   if (damaged === undefined) throw new Error("there is no second node");
   const command = async (...args: string[]): Promise<string> => {
-    const { status, lines, notes } = await runInProcess(...args, "--endpoints", members[0]?.address ?? "");
+    const { status, lines, notes } = await runInProcess(...args, "--endpoints", members[0].address);
     return `${status} ${lines.join("\n")}${notes}`;
   };
   await damaged.write("right", PATIENT);

@@ -2,9 +2,9 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { startLogService } from "../../../examples/log-service.js";
+import { addressesFor } from "../../support/nodes.js";
 import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { addressesFor } from "../services/nodes.js";
 
 test("every process finds records by partition and offset, even after a restart", async () => {
   const folder = temporaryFolder();

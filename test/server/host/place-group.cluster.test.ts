@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { runHostOperation } from "../../../src/admin/hosts/executor.js";
 import { firstEntry } from "../../../src/server/host/directory/directory.js";
 import { initialMembers } from "../../../src/server/host/directory/entries.js";
-import { addressesFor } from "../services/nodes.js";
+import { addressesFor } from "../../support/nodes.js";
 import { byId, SHARD, start, type TestHost, textOf } from "./hosts.js";
 
 const FAST = { ...SHARD, tickIntervalMs: 50 };

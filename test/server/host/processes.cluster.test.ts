@@ -19,18 +19,15 @@ import type { RaftHostOptions } from "../../../src/server/host/raft-host.js";
 import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import { DuplicateNodeDetector } from "../../../src/server/process/peers/duplicate-node-detector.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { PROTOCOLS, transportTo } from "../../support/calls.js";
+import { addressesFor, startHost, type TestAddress } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { addressesFor, PROTOCOLS, type TestAddress, transportTo } from "../services/nodes.js";
 
 const SHARD: GroupOptions<TextStateMachine> = { stateMachine: () => new TextStateMachine() };
 
 async function start(at: TestAddress, options: Partial<RaftHostOptions<TextStateMachine>> = {}) {
-  const common = { id: at.id, clusterId: "broker", listen: at.address, group: () => SHARD };
-  const host = await startRaftHost({ dataDir: temporaryFolder(), ...common, ...options });
-  closeAfterTest(host);
-  return { at, host };
+  return { at, host: await startHost(at, { clusterId: "broker", group: () => SHARD, ...options }) };
 }
 
 async function startTwo(options: Partial<RaftHostOptions<TextStateMachine>> = {}) {
@@ -121,7 +118,6 @@ test("a process reports the same facts about itself with or without a group", as
 
 test("a process reports its address from its groups, unless advertise is set", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("one was made");
   // This address is never dialled, because the group has no other member.
   const member = { id: at.id, address: "localhost:7001" };
   for (const advertise of [undefined, "localhost:7002"]) {
@@ -137,7 +133,6 @@ test("a process reports its address from its groups, unless advertise is set", a
 
 test("a group's failing routes are logged, and its other services still respond", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("one was made");
   const logger = new RecordingLogger();
   const fail = (): never => {
     throw new Error("a mistake of the program");
@@ -156,7 +151,6 @@ test("a group's failing routes are logged, and its other services still respond"
 
 test("without group 0, group requests that name no group fail with unknownGroup", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("one was made");
   await start(at);
   const responses: Record<string, string> = {
     metrics: "served",
@@ -178,7 +172,6 @@ test("without group 0, group requests that name no group fail with unknownGroup"
 
 test("rejects invalid options for a process or a group", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("one was made");
   const { host } = await start(at, { group: () => ({ ...SHARD, raft: { electionTick: 1 } }) });
   const refused = { code: "invalidArgument", message: expect.stringContaining("electionTick") };
   await expect(host.createGroup({ id: 7, members: [at] })).rejects.toMatchObject(refused);
@@ -196,7 +189,6 @@ test("rejects invalid options for a process or a group", async () => {
 
 test("balances leaders unless balanceLeaders is false", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("one was made");
   const started = vi.spyOn(LeaderBalance.prototype, "start");
   onTestFinished(() => started.mockRestore());
   for (const balanceLeaders of [undefined, true, false]) {

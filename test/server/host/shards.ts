@@ -2,10 +2,9 @@
 
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { RaftHost } from "../../../src/server/host/raft-host.js";
-import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import type { TestAddress } from "../../support/nodes.js";
+import { startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import type { TestAddress } from "../services/nodes.js";
 
 type ShardHost = RaftHost<MemoryStateMachine<Shard>>;
 
@@ -58,9 +57,7 @@ export async function start(
   clusterId = "shards",
   beforeOpen: () => Promise<void> = async () => {},
 ): Promise<Process> {
-  const host: ShardHost = await startRaftHost<MemoryStateMachine<Shard>>({
-    id: at.id,
-    listen: at.address,
+  const host: ShardHost = await startHost<MemoryStateMachine<Shard>>(at, {
     dataDir,
     clusterId,
     balanceLeaders: false,
@@ -71,7 +68,6 @@ export async function start(
       callBudget: { defaultDeadlineMs: 20_000 },
     }),
   });
-  closeAfterTest(host);
   return { at, dataDir, host };
 }
 

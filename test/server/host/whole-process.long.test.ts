@@ -7,8 +7,8 @@ import { expect, test } from "vitest";
 import { runHostOperation } from "../../../src/admin/hosts/executor.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { damaged } from "../../raft/storage/stored-records.js";
+import { addressesFor, type TestAddress } from "../../support/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { addressesFor, type TestAddress } from "../services/nodes.js";
 import {
   byId,
   createEverywhere,

@@ -5,30 +5,17 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../../src/client/store/client.js";
 import { forwardToLeader } from "../../../src/index.js";
 import type { RunningProcess } from "../../../src/server/embedded-node.js";
-import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";
+import type { PlacementCenter } from "../../../src/store/server.js";
+import { startStore } from "../../store/cluster.js";
+import { errorOf, transportTo } from "../../support/calls.js";
+import { addressesFor, leaderOf, onceAllRespond, startWords } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import {
-  addressesFor,
-  errorOf,
-  leaderOf,
-  onceAllRespond,
-  startWords,
-  transportTo,
-} from "../services/nodes.js";
 import { Topics } from "../services/own-service.js";
 
 async function start(dataDir: string): Promise<PlacementCenter> {
-  const center = await startPlacementCenter({
-    id: 1n,
-    clusterId: "metrics",
-    dataDir,
-    listen: "127.0.0.1:0",
-    http: "127.0.0.1:0",
-    members: new Map([[1n, "127.0.0.1:1"]]),
-  });
-  onTestFinished(() => center.stop());
-  await center.node.leaderKnown({ deadlineMs: 20_000 });
+  const members = new Map([[1n, "127.0.0.1:1"]]);
+  const { center } = await startStore({ clusterId: "metrics", dataDir, http: "127.0.0.1:0", members });
   await center.node.readIndex({ deadlineMs: 20_000 });
   return center;
 }
@@ -147,7 +134,6 @@ test.each(SERVINGS)(
   "a call that its client leaves is counted although the handler hangs: %j",
   async ({ isMounted, options }) => {
     const [at] = await addressesFor(1);
-    if (at === undefined) throw new Error("expected an address");
     let onCall = (): void => {};
     const create = (): Promise<never> => new Promise(() => onCall());
     async function* watch(): AsyncGenerator<object> {

@@ -7,7 +7,8 @@ import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@
 import { afterAll, beforeEach, expect, test } from "vitest";
 import { RaftClientService } from "../../../src/advanced.js";
 import { clientRoutes } from "../../../src/index.js";
-import { addressesFor, leaderOf, startGroup, startWords, transportTo } from "../services/nodes.js";
+import { transportTo } from "../../support/calls.js";
+import { addressesFor, leaderOf, startGroup, startWords } from "../../support/nodes.js";
 import { Topics } from "../services/own-service.js";
 
 const api: typeof OpenTelemetry = createRequire(import.meta.url)("@opentelemetry/api");
@@ -74,7 +75,6 @@ test("a client's traceparent is continued through a follower, unless it is not s
 
 test("an application's handlers write in the client's trace, also in a stream", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one address");
   const node = await startWords(at, {
     members: [at],
     routes:

@@ -7,27 +7,25 @@ import { Code, ConnectError, type ConnectRouter, createClient, type Interceptor 
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { PlacementCenterService, RaftMetricsService, translateErrors } from "../../../src/advanced.js";
-import { type EmbedOptions, forwardToLeader, type RaftGroup, startRaftHost } from "../../../src/index.js";
+import { type EmbedOptions, forwardToLeader, type RaftGroup } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { gateOf } from "../../raft/runtime/support.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { errorOf, PROTOCOLS, refusalOf, transportTo } from "../../support/calls.js";
+import {
+  addressesFor,
+  leaderOf,
+  onceAllRespond,
+  startHost,
+  startWords,
+  type TestAddress,
+  TICK_MS,
+} from "../../support/nodes.js";
 import { type OwnServer, SERVERS } from "../../support/own-servers.js";
 import { portOf } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import {
-  addressesFor,
-  errorOf,
-  leaderOf,
-  onceAllRespond,
-  PROTOCOLS,
-  refusalOf,
-  startWords,
-  type TestAddress,
-  TICK_MS,
-  transportTo,
-} from "../services/nodes.js";
 import { Topics } from "../services/own-service.js";
 
 type Options = Partial<EmbedOptions<TextStateMachine>>;
@@ -45,7 +43,6 @@ function unmounted(at: TestAddress, options: Options = {}) {
 
 async function single(options: Options = {}) {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("expected an address");
   return { at, replica: await unmounted(at, { members: [at], ...options }) };
 }
 
@@ -100,10 +97,7 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
     const members = await addressesFor(2);
     const hosts = await Promise.all(
       members.map(async (at) => {
-        const host = await startRaftHost({
-          id: at.id,
-          clusterId: "mounted",
-          dataDir: temporaryFolder(),
+        const host = await startHost(at, {
           listen: false,
           advertise: at.address,
           balanceLeaders: false,
@@ -114,7 +108,6 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
           }),
         });
         await closedWithTest(serve(host.adapterOptions({ services: [Topics] }), portOf(at.address)));
-        onTestFinished(() => host.close());
         return host;
       }),
     );
@@ -216,7 +209,6 @@ test("a node with mutual TLS refuses calls that its server has not verified", as
   });
   const { at, replica } = await single({ tls: { certFile, keyFile, caFile } });
   const [plain] = await addressesFor(1);
-  if (plain === undefined) throw new Error("expected an address");
   const tls = { ...identity, requestCert: true, rejectUnauthorized: false };
   await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(at.address), tls));
   await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(plain.address)));

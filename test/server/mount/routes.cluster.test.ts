@@ -22,7 +22,8 @@ import {
 import { Health, HealthCheckResponse_ServingStatus } from "../../../src/gen/grpc/health/v1/health_pb.js";
 import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import { clientRoutes, leaderOnly } from "../../../src/index.js";
-import { PROTOCOLS, startGroup, transportTo } from "../services/nodes.js";
+import { PROTOCOLS, transportTo } from "../../support/calls.js";
+import { startGroup } from "../../support/nodes.js";
 
 test.each(PROTOCOLS)("every service responds on an embedder's own router over %s", async (protocol) => {
   const { leader, members } = await startGroup(1);

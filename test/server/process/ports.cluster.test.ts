@@ -7,11 +7,11 @@ import { connect } from "node:http2";
 import { join } from "node:path";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { PlacementCenterService, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
-import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { ANY_PORT, startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -41,18 +41,15 @@ test("each port serves only its intended callers and routes", async () => {
   writeFileSync(access.tokensFile, tokenLines(token).join("\n"));
   writeFileSync(access.peerTokenFile, token.token, { mode: 0o600 });
   const anyPort = "127.0.0.1:0";
-  const host = await startRaftHost({
-    id: 1,
+  const host = await startHost(ANY_PORT, {
     clusterId: "ports",
     dataDir: join(dataDir, "data"),
     access,
-    listen: anyPort,
     http: anyPort,
     clients: anyPort,
     transportLimits: { maxMessageBytes: 20_000, maxEnvelopeBytes: 20_000 },
     group: () => ({ stateMachine: () => new TextStateMachine() }),
   });
-  onTestFinished(() => host.close());
   await host.createGroup({ id: 7, members: [{ id: 1, address: "127.0.0.1:7001" }] });
   const shown = { authorization: `Bearer ${token.token}` };
   const probe = async (port: number | undefined, httpVersion: Version) => {

@@ -3,15 +3,13 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { startRaftHost } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { expose, shop, startShop } from "../../client/database/shop.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
-import { closeAfterTest } from "../../support/teardown.js";
+import { addressesFor, startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { addressesFor } from "../services/nodes.js";
 
 function securityFiles() {
   const folder = temporaryFolder();
@@ -91,19 +89,15 @@ test.for<[string, (files: Files) => Options, string?, string?]>([
 
 test("a node with many groups warns once, and so does doctor", async () => {
   const members = await addressesFor(1);
-  const [{ address } = expect.fail("there is no address")] = members;
+  const [{ address }] = members;
   const logger = new RecordingLogger();
-  const host = await startRaftHost({
-    id: 1,
+  const host = await startHost(members[0], {
     clusterId: "shop",
-    dataDir: temporaryFolder(),
-    listen: address,
     insecurePeers: true,
     machine: shop,
     expose,
     logger,
   });
-  closeAfterTest(host);
   for (const id of [1, 2]) await host.createGroup({ id, members });
   expect(actionsIn(logger)).toEqual([expect.stringContaining("expose does not limit")]);
   expect(await accessFindings(address)).toEqual([expect.stringContaining("no tokens")]);

@@ -22,7 +22,8 @@ import { Certificates, requireLoopback, type TlsOptions } from "../../../src/ser
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { type Authority, createAuthority, type Identity } from "../../raft/transport/support/certificates.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
-import { freePorts, TestCluster } from "../../store/cluster.js";
+import { TestCluster } from "../../store/cluster.js";
+import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { embed } from "../host/host.js";
 

@@ -23,8 +23,8 @@ import { membershipCalls } from "../../../src/server/services/membership/members
 import { SnapshotDownloads } from "../../../src/server/services/snapshot-download.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { crc32 } from "../../../src/util/checksum.js";
+import { refusalOf } from "../../support/calls.js";
 import { contextOf } from "./fakes.js";
-import { refusalOf } from "./nodes.js";
 
 const IDS = [1n, 2n, 3n];
 const addressOf = (id: bigint) => `h${id}:1`;

@@ -6,15 +6,18 @@ import { RaftClientService, ReadConsistency } from "../../../src/gen/service_pb.
 import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { clientRoutes } from "../../../src/server/services/client-service.js";
+import { serve, transportTo } from "../../support/calls.js";
+import { addressesFor, startNode, TICK_MS } from "../../support/nodes.js";
 import { Tally } from "../../support/tally.js";
-import { addressesFor, serve, startNode, transportTo } from "./nodes.js";
 
 async function tallies(count: number) {
   const members = await addressesFor(count);
 
   const stateMachine = () => new MemoryStateMachine(new Tally());
   const nodes = await Promise.all(
-    members.map((at) => startNode(at, { members, stateMachine, routes: clientRoutes })),
+    members.map((at) =>
+      startNode(at, { tickIntervalMs: TICK_MS, members, stateMachine, routes: clientRoutes }),
+    ),
   );
   const clients = members.map((at) => createClient(RaftClientService, transportTo(at)));
   return { nodes, clients };

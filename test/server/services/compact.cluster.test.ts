@@ -4,8 +4,9 @@
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
+import { PROTOCOLS, transportTo } from "../../support/calls.js";
+import { addressesFor, startNode, TICK_MS } from "../../support/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { addressesFor, PROTOCOLS, startNode, transportTo } from "./nodes.js";
 
 /** A state machine whose durable index the test sets. */
 class Durable extends TextStateMachine {
@@ -26,9 +27,9 @@ test.each(PROTOCOLS)(
   "a log is compacted up to what is durable, and its file rewritten, over %s",
   async (protocol) => {
     const [at] = await addressesFor(1);
-    if (at === undefined) throw new Error("no address");
     let freeBytes = 2 ** 40;
     const { node, stateMachine } = await startNode(at, {
+      tickIntervalMs: TICK_MS,
       members: [at],
       stateMachine: async () => new Durable(),
       log: { freeBytes: async () => freeBytes },

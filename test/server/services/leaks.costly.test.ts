@@ -24,10 +24,10 @@ import { metricsRoutes } from "../../../src/server/services/monitoring/metrics-s
 import { Readiness } from "../../../src/server/services/monitoring/readiness.js";
 import { reflectionRoutes } from "../../../src/server/services/reflection-service.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { serve } from "../../support/calls.js";
 import { kept } from "../../support/garbage.js";
 import { nodeStatus } from "../../support/node-status.js";
 import { contextOf, FAKE_DIALER, FakeNode } from "./fakes.js";
-import { serve } from "./nodes.js";
 
 /** Sets up node 1. Other nodes respond only when the test calls `respond`. */
 function setUp() {

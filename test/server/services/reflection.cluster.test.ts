@@ -25,8 +25,9 @@ import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection
 import { ServerReflection as ServerReflectionAlpha } from "../../../src/gen/grpc/reflection/v1alpha/reflection_pb.js";
 import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
+import { errorOf, PROTOCOLS, type Protocol, transportTo } from "../../support/calls.js";
+import { startGroup } from "../../support/nodes.js";
 import type { TextStateMachine } from "../../support/text-state-machine.js";
-import { errorOf, PROTOCOLS, type Protocol, startGroup, transportTo } from "./nodes.js";
 
 /** A request in either version of the protocol. */
 type Request =
@@ -153,7 +154,7 @@ describe("server reflection", () => {
         {},
       );
       const message: Message = response.message;
-      expect(isMessage(message) && "clusterId" in message ? message.clusterId : undefined).toBe("services");
+      expect(isMessage(message) && "clusterId" in message ? message.clusterId : undefined).toBe("test");
     }),
   );
 

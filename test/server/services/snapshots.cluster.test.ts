@@ -12,20 +12,10 @@ import { adminRoutes } from "../../../src/server/services/admin-service.js";
 import { SnapshotDownloads } from "../../../src/server/services/snapshot-download.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { crc32 } from "../../../src/util/checksum.js";
+import { PROTOCOLS, type Protocol, refusalOf, serve, transportTo } from "../../support/calls.js";
+import { addressesFor, leaderOf, startGroup, startWords, untilAllHold } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { FAKE_DIALER } from "./fakes.js";
-import {
-  addressesFor,
-  leaderOf,
-  PROTOCOLS,
-  type Protocol,
-  refusalOf,
-  serve,
-  startGroup,
-  startWords,
-  transportTo,
-  untilAllHold,
-} from "./nodes.js";
 
 async function download(admin: ReturnType<typeof adminOf>, take: boolean) {
   const chunks: Uint8Array[] = [];
@@ -57,7 +47,7 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
     // No snapshot exists yet, so one is taken.
     const first = await download(admin, false);
     expect(first.body.toString()).toBe("one ");
-    expect(first.info).toMatchObject({ sizeBytes: 4n, checksum: crc32(first.body), clusterId: "services" });
+    expect(first.info).toMatchObject({ sizeBytes: 4n, checksum: crc32(first.body), clusterId: "test" });
     expect(first.info?.index).toBeGreaterThanOrEqual(index);
 
     await leader.node.propose(Buffer.from("two"));
@@ -152,7 +142,6 @@ test("a stalled download releases its snapshot after five minutes, a slow one do
 
 test("a node that has not joined a cluster rejects backups with an explanation", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("no address");
   await startWords(at);
   const admin = adminOf(at, "Connect");
   const refusals = [await refusalOf(admin.takeSnapshot({})), await refusalOf(download(admin, false))];

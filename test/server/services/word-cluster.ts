@@ -3,19 +3,11 @@
 import type { HandlerContext, ServiceImpl } from "@connectrpc/connect";
 import { expect, onTestFinished } from "vitest";
 import { z } from "zod";
-import {
-  commandOptions,
-  defineMachine,
-  embedRaftNode,
-  forwardToLeader,
-  type MachineGroup,
-} from "../../../src/index.js";
+import { commandOptions, defineMachine, forwardToLeader, type MachineGroup } from "../../../src/index.js";
+import { addressesFor, startNode } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { freePorts } from "../../support/ports.js";
 import { relayTo } from "../../support/relay.js";
-import { closeAfterTest } from "../../support/teardown.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
-import { addressesFor } from "./nodes.js";
 import { Topics } from "./own-service.js";
 
 const machine = defineMachine({
@@ -75,11 +67,9 @@ export async function startWordCluster({
     };
   };
   const nodes = await Promise.all(
-    members.map(async ({ id }) => {
-      const replica = await embedRaftNode({
-        id,
+    members.map(async (at) => {
+      const replica = await startNode(at, {
         clusterId: "words",
-        dataDir: temporaryFolder(),
         members,
         machine,
         shutdownGraceMs: 100,
@@ -93,13 +83,9 @@ export async function startWordCluster({
         ? await SERVERS.connectNodeAdapter(replica.adapterOptions(), replica.address.port)
         : undefined;
       onTestFinished(() => server?.close());
-      closeAfterTest(replica);
       const [port] = await freePorts(1);
-      return {
-        id,
-        replica,
-        link: await relayTo(server?.port ?? replica.clientsAddress?.port ?? 0, { port }),
-      };
+      const link = await relayTo(server?.port ?? replica.clientsAddress?.port ?? 0, { port });
+      return { id: at.id, replica, link };
     }),
   );
   await expect.poll(() => nodes.every(({ replica }) => replica.node.leaderId !== undefined)).toBe(true);

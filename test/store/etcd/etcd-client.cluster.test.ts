@@ -8,7 +8,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../../src/client/store/client.js";
 import { KV, Watch, type WatchRequest, WatchRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
-import { freePorts, TestCluster } from "../cluster.js";
+import { freePorts } from "../../support/ports.js";
+import { TestCluster } from "../cluster.js";
 import { sharedCluster } from "../shared-cluster.js";
 import { Outbox } from "./outbox.js";
 

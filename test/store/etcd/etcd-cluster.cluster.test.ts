@@ -11,7 +11,8 @@ import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { PlacementConfig } from "../../../src/store/config.js";
 import { etcdRoutes } from "../../../src/store/etcd/etcd-routes.js";
 import { formatWith } from "../../../src/store/kv/kv-formats.js";
-import { freePorts, TestCluster } from "../cluster.js";
+import { freePorts } from "../../support/ports.js";
+import { TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
 
 async function start() {

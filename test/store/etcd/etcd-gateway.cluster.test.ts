@@ -18,8 +18,9 @@ import { Readiness } from "../../../src/server/services/monitoring/readiness.js"
 import { ETCD_GATEWAY } from "../../../src/store/etcd/etcd-gateway.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { nodeStatus } from "../../support/node-status.js";
+import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { freePorts, TestCluster } from "../cluster.js";
+import { TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
 
 const base64 = (text: string) => Buffer.from(text).toString("base64");

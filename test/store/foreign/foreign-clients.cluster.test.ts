@@ -16,7 +16,7 @@ import { createToken, tokenLines } from "../../../src/server/services/access/acc
 import type { PlacementConfig } from "../../../src/store/config.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
-import { freePorts } from "../cluster.js";
+import { freePorts } from "../../support/ports.js";
 import { connectClient, grpcClient } from "./connect-clients.js";
 import { curlClient, HAS_CURL, httpClient } from "./curl-client.js";
 import type { ForeignClient, Target } from "./foreign-client.js";

@@ -8,14 +8,15 @@ import { fileURLToPath } from "node:url";
 import { gunzipSync } from "node:zlib";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { restoreBackup } from "../../../src/admin/backup/backups.js";
-import { PlacementClient } from "../../../src/client/store/client.js";
+import type { PlacementClient } from "../../../src/client/store/client.js";
 import type { WatchedChange } from "../../../src/client/store/watch.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { startPlacementCenter } from "../../../src/store/server.js";
 import { isDesktopFile } from "../../../src/util/desktop-files.js";
+import { clientOf } from "../../support/client.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { startStore } from "../cluster.js";
 import { entriesAt } from "../kv/support.js";
 
 const FIXTURES = fileURLToPath(new URL("./", import.meta.url));
@@ -46,20 +47,12 @@ async function restoreFrom(version: string): Promise<string> {
 }
 
 async function startIn(dataDir: string) {
-  const center = await startPlacementCenter({
-    id: 1n,
-    clusterId: "old",
-    dataDir,
-    listen: "127.0.0.1:0",
-    tickIntervalMs: 20,
-  });
-  const { host, port } = center.address;
-  const client = new PlacementClient({ endpoints: [`${host}:${port}`], deadlineMs: 15_000 });
+  const { center, address } = await startStore({ clusterId: "old", dataDir, members: undefined });
+  const client = clientOf([address]);
   const stop = async () => {
     await client.close();
     await center.stop();
   };
-  onTestFinished(stop);
   return { center, client, stop };
 }
 

@@ -5,15 +5,13 @@ import { build } from "esbuild";
 import type { Page } from "playwright-core";
 import { expect, test } from "vitest";
 import type { LeaseRun, RemoteDatabase, View } from "../../../src/client/cluster/browser.js";
-import { embedRaftNode } from "../../../src/index.js";
 import { NODE, oneAddress } from "../../client/database/job-nodes.js";
 import { MINE } from "../../client/database/jobs.js";
 import { startShop, startShopNode } from "../../client/database/shop.js";
 import { machine } from "../../machine/leases/workers.js";
-import { addressesFor } from "../../server/services/nodes.js";
 import { startWordCluster } from "../../server/services/word-cluster.js";
+import { addressesFor, startCluster } from "../../support/nodes.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
-import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { serveEmptyPage } from "./support/empty-page.js";
@@ -84,16 +82,13 @@ test.runIf(hasBrowser)(
 
 test.runIf(hasBrowser)("a page keeps renewing a lease until it is released or revoked", async () => {
   const { origin, page } = await openPage();
-  const replica = await embedRaftNode({
+  const { replica } = await startCluster(1, {
     ...NODE,
     machine,
     expose: { commands: ["join"], leases: ["workers"] },
-    members: await addressesFor(1),
-    dataDir: temporaryFolder(),
     allowedOrigins: [origin],
     http: "127.0.0.1:0",
   });
-  closeAfterTest(replica);
   await addBundle(page, "shop-page.ts");
   const db = await page.evaluateHandle<RemoteDatabase<typeof machine>>(
     `connectDatabase({ endpoints: ["http://127.0.0.1:${replica.httpAddress?.port}"], deadlineMs: 60000 })`,

@@ -1,8 +1,6 @@
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import type { Command } from "../../../src/raft/runtime/ports.js";
-import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
-import { addressesFor } from "../../server/services/nodes.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
+import { addressesFor, startHost } from "../../support/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 
@@ -17,15 +15,11 @@ class Fragile extends TextStateMachine {
 
 test.runIf(hasBrowser)("paginates unhealthy groups and finds any group by ID", async () => {
   const members = await addressesFor(1);
-  const host = await startRaftHost({
-    dataDir: temporaryFolder(),
-    id: 1,
+  const host = await startHost(members[0], {
     clusterId: "broker",
-    listen: members[0]?.address ?? "",
     http: "127.0.0.1:0",
     group: (id) => ({ stateMachine: () => (id > 21n ? new TextStateMachine() : new Fragile()) }),
   });
-  onTestFinished(() => host.close());
   const page = await open(`http://127.0.0.1:${host.httpAddress?.port}/`);
   await page.getByText("0 groups have a leader, and none is unhealthy").waitFor();
 

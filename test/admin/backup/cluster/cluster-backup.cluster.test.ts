@@ -18,7 +18,8 @@ import { GroupState, RaftHostService } from "../../../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../../../server/host/shards.js";
-import { addressesFor, transportTo } from "../../../server/services/nodes.js";
+import { transportTo } from "../../../support/calls.js";
+import { addressesFor } from "../../../support/nodes.js";
 import { freePorts } from "../../../support/ports.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 
@@ -46,7 +47,6 @@ async function smallCluster() {
 
 async function restoredWords(backup: string): Promise<(string[] | undefined)[]> {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one");
   const dataDir = temporaryFolder();
   await restoreClusterBackup(backup, { dataDir, id: at.id, clusterId: "restored", members: [at] });
   return wordsOf(await start(at, dataDir, "restored"));

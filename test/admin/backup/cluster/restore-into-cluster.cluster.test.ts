@@ -8,13 +8,12 @@ import { saveClusterBackup } from "../../../../src/admin/backup/cluster/cluster-
 import { restoreIntoCluster } from "../../../../src/admin/backup/cluster/restore-into-cluster.js";
 import { RaftHostService } from "../../../../src/gen/service_pb.js";
 import { defineMachine } from "../../../../src/machine/index.js";
-import { startRaftHost } from "../../../../src/server/host/start-raft-host.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { crc32 } from "../../../../src/util/checksum.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../../../server/host/shards.js";
-import { addressesFor, transportTo } from "../../../server/services/nodes.js";
-import { closeAfterTest } from "../../../support/teardown.js";
+import { transportTo } from "../../../support/calls.js";
+import { addressesFor, startHost } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { KEYS, newBackup } from "../backup-files.js";
 
@@ -64,19 +63,12 @@ test("a group is rolled back to a backup, repeatedly, also on a process that mis
 });
 
 test("a change feed does not resume across any of several restores of a typed group", async () => {
-  const [at = expect.fail("there is one address")] = await addressesFor(1);
+  const [at] = await addressesFor(1);
   const machine = defineMachine({
     initial: { count: 0 },
     commands: { add: { apply: (state) => ++state.count } },
   });
-  const host = await startRaftHost({
-    id: 1,
-    clusterId: "t",
-    dataDir: temporaryFolder(),
-    listen: at.address,
-    machine,
-  });
-  closeAfterTest(host);
+  const host = await startHost(at, { clusterId: "t", machine });
   const patient = { deadlineMs: 20_000 };
   const group = () => host.group(7) ?? expect.fail("the group is not open");
   await (await host.createGroup({ id: 7, members: [at] })).commands.add(undefined, patient);
@@ -124,7 +116,6 @@ test("an interrupted restore resumes, and keeps the writes made meanwhile", asyn
 
 test("a parent that applies its split again leaves the restored group alone", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one");
   const only = await start(at);
   const parent = await only.host.createGroup({ id: 1, members: [at] });
   for (const word of ["a", "z", "split"]) await parent.write(word);
@@ -144,15 +135,10 @@ test("a parent that applies its split again leaves the restored group alone", as
 
 test("a group that runs the store continues with later revisions", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("there is one");
-  const host = await startRaftHost({
-    id: at.id,
-    listen: at.address,
+  const host = await startHost(at, {
     clusterId: "stores",
-    dataDir: temporaryFolder(),
     group: () => ({ stateMachine: (dir) => KvStateMachine.open({ dir }) }),
   });
-  closeAfterTest(host);
   await restoreIntoCluster({ endpoints: at.address, deadlineMs: 20_000 }, (await newBackup()).file, {
     id: 3,
   });

@@ -4,14 +4,13 @@
 import { readdirSync, readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import {
   type RestoreOptions,
   restoreBackup,
   restoreGroups,
   verifyBackup,
 } from "../../../../src/admin/backup/backups.js";
-import { startPlacementCenter } from "../../../../src/store/server.js";
 import {
   COMPACTED,
   connect,
@@ -21,6 +20,7 @@ import {
   observe,
   watchFrom,
 } from "../../../programs/etcd-migration/contents.js";
+import { startStore } from "../../../store/cluster.js";
 import { freePorts } from "../../../support/ports.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { newBackup, restoreOptions } from "../backup-files.js";
@@ -47,16 +47,7 @@ async function serve(name: string, options: Partial<RestoreOptions> = {}): Promi
   const file = fileOf(recorded(`${name}.db`));
   const listen = `127.0.0.1:${(await freePorts(1))[0]}`;
   await restoreBeside(file, { members: new Map([[1n, listen]]), ...options });
-  const dataDir = join(dirname(file), "data");
-  const center = await startPlacementCenter({
-    id: 1n,
-    clusterId: "new",
-    dataDir,
-    listen,
-    tickIntervalMs: 20,
-  });
-  onTestFinished(() => center.stop());
-  await expect.poll(() => center.node.status().role).toBe("leader");
+  await startStore({ clusterId: "new", dataDir: join(dirname(file), "data"), listen, members: undefined });
   return listen;
 }
 

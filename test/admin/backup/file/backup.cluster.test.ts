@@ -21,12 +21,12 @@ import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-f
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
-import { startPlacementCenter } from "../../../../src/store/server.js";
 import { crc32 } from "../../../../src/util/checksum.js";
 import { callInMemory } from "../../../cli/called-nodes.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { SINGLE_GROUP } from "../../../cli/scripted-node.js";
 import { replace, systemError } from "../../../cli/surroundings.js";
+import { startStore } from "../../../store/cluster.js";
 import { clientOf } from "../../../support/client.js";
 import { openFiles } from "../../../support/open-files.js";
 import { words } from "../../../support/words.js";
@@ -280,14 +280,7 @@ test("a node can be restored from a snapshot file in a data folder", async () =>
 
   const data = join(folder, "second");
   await restoreBackup(own, restoreOptions(data));
-  const center = await startPlacementCenter({
-    id: 1n,
-    clusterId: "new",
-    dataDir: data,
-    listen: "127.0.0.1:0",
-    tickIntervalMs: 10,
-  });
-  onTestFinished(() => center.stop());
+  const { center } = await startStore({ clusterId: "new", dataDir: data, members: undefined });
   expect(center.store.recordCount).toBe(BigInt(KEYS));
   // A sole voter campaigns at once.
   expect(center.node.status()).toMatchObject({ term: TERM + 1n, firstIndex: INDEX + 1n });

@@ -6,23 +6,15 @@ import { expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { recoverNode } from "../../../../src/admin/recovery/recover-node.js";
 import { RaftAdminService, SkipEntryStepRequest_Step as Step } from "../../../../src/gen/service_pb.js";
-import {
-  defineDurableMachine,
-  defineMachine,
-  type EmbeddedReplica,
-  embedRaftNode,
-  startRaftHost,
-  table,
-} from "../../../../src/index.js";
+import { defineDurableMachine, defineMachine, type EmbeddedReplica, table } from "../../../../src/index.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import { createToken, tokenLines } from "../../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
+import { addressesFor, startHost, startNode, type TestAddress } from "../../../support/nodes.js";
 import { SERVERS } from "../../../support/own-servers.js";
 import { portOf } from "../../../support/ports.js";
-import { closeAfterTest } from "../../../support/teardown.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
-import { addressesFor, type TestAddress } from "../../services/nodes.js";
 
 const PATIENT = { callBudget: { defaultDeadlineMs: 60_000 } };
 const [SHALLOW, DEEP] = [1, 2];
@@ -56,15 +48,13 @@ class Member {
 
   async start(maxDepth = SHALLOW): Promise<void> {
     const { at, dataDir, members } = this;
-    this.#replica = await embedRaftNode({
+    this.#replica = await startNode(at, {
       ...PATIENT,
-      id: at.id,
       clusterId: "deep",
       dataDir,
       members,
       machine: counter(maxDepth),
     });
-    closeAfterTest(this.#replica);
   }
 
   async crash(): Promise<void> {
@@ -154,19 +144,11 @@ test("a mounted host with access control skips a command of a durable group", as
     },
   });
   const hosts = await Promise.all(
-    members.map(async ({ id, address }) => {
-      const options = {
-        id,
-        clusterId: "deep",
-        dataDir: temporaryFolder(),
-        advertise: address,
-        access,
-        machine,
-      };
-      const host = await startRaftHost({ ...options, listen: false, group: () => PATIENT });
-      const server = await SERVERS.connectNodeAdapter(host.adapterOptions(), portOf(address));
+    members.map(async (at) => {
+      const options = { clusterId: "deep", listen: false, advertise: at.address, access, machine } as const;
+      const host = await startHost(at, { ...options, group: () => PATIENT });
+      const server = await SERVERS.connectNodeAdapter(host.adapterOptions(), portOf(at.address));
       onTestFinished(() => server.close());
-      closeAfterTest(host);
       return host;
     }),
   );

@@ -10,7 +10,7 @@ import {
   RaftAdminService,
   SkipEntryStepRequest_Step as Step,
 } from "../../../../src/gen/service_pb.js";
-import { defineMachine, embedRaftNode } from "../../../../src/index.js";
+import { defineMachine } from "../../../../src/index.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { groupDialer } from "../../../../src/protocol/group-dialer.js";
 import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
@@ -18,11 +18,10 @@ import type { Command } from "../../../../src/raft/runtime/ports.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import type { RaftHost } from "../../../../src/server/host/raft-host.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
-import { closeAfterTest } from "../../../support/teardown.js";
+import { addressesFor, startNode, type TestAddress } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { TextStateMachine } from "../../../support/text-state-machine.js";
 import { SHARD, start } from "../../host/hosts.js";
-import { addressesFor, type TestAddress } from "../../services/nodes.js";
 
 const GROUP = 7;
 const OTHER_GROUP = 8;
@@ -305,22 +304,19 @@ test("a write that overflows the stack on some replicas is kept, and one that do
   const members = await addressesFor(3);
   const descend = (): number => descend() + 1;
   const replicas = await Promise.all(
-    members.map(async ({ id }) => {
+    members.map((at) => {
       const machine = defineMachine({
         initial: { writes: 0 },
         commands: {
           write: {
             input: z.array(z.bigint()),
-            apply: (state, tooDeepFor) => (tooDeepFor.includes(id) ? descend() : ++state.writes),
+            apply: (state, tooDeepFor) => (tooDeepFor.includes(at.id) ? descend() : ++state.writes),
           },
         },
         queries: { writes: ({ writes }) => writes },
       });
       const callBudget = { defaultDeadlineMs: 60_000 };
-      const options = { id, clusterId: "deep", dataDir: temporaryFolder(), members, machine, callBudget };
-      const replica = await embedRaftNode({ ...options, tickIntervalMs: 30 });
-      closeAfterTest(replica);
-      return replica;
+      return startNode(at, { clusterId: "deep", members, machine, callBudget, tickIntervalMs: 30 });
     }),
   );
   const [one = expect.fail()] = replicas;

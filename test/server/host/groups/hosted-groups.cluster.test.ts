@@ -17,12 +17,12 @@ import type { GroupSettings } from "../../../../src/server/group/group-options.j
 import type { GroupView } from "../../../../src/server/host/groups/group-view.js";
 import { hostMetrics, hostMetricsPage } from "../../../../src/server/host/monitoring/host-metrics.js";
 import { hostStatus } from "../../../../src/server/host/monitoring/host-pages.js";
-import { startRaftHost } from "../../../../src/server/host/start-raft-host.js";
 import { groupFolder } from "../../../../src/server/process/host-folder.js";
 import { HostIdentities } from "../../../../src/server/process/peers/host-identities.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
 import { RecordingLogger } from "../../../raft/transport/support/doubles.js";
 import { failEachFileOperation } from "../../../support/failing-files.js";
+import { ANY_PORT, startHost } from "../../../support/nodes.js";
 import { propertyRuns } from "../../../support/property.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { TextStateMachine } from "../../../support/text-state-machine.js";
@@ -391,14 +391,9 @@ const lives = fc.array(
 );
 
 test("a host's counters never decrease when groups fail or are removed", async () => {
-  const host = await startRaftHost({
-    dataDir: temporaryFolder(),
-    id: 1,
-    clusterId: "hosted",
-    listen: "127.0.0.1:0",
+  const host = await startHost(ANY_PORT, {
     group: () => ({ stateMachine: () => new TextStateMachine(), tickIntervalMs: 5 }),
   });
-  onTestFinished(() => host.close());
   let before = new Map<string, number>();
   const fallen: string[] = [];
   const checkInvariants = (): void => {

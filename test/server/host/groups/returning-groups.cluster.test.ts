@@ -4,16 +4,15 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
+import { addressesFor, onceAllRespond } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { TextStateMachine } from "../../../support/text-state-machine.js";
-import { addressesFor, onceAllRespond } from "../../services/nodes.js";
 import { SHARD, start, textOf } from "../hosts.js";
 
 const FAST = { ...SHARD, tickIntervalMs: 20 };
 
 test("a group returns to a process that has deleted it, kept it, or restarted with it", async () => {
   const [first, second] = await addressesFor(2);
-  if (first === undefined || second === undefined) throw new Error("expected two addresses");
   const options = { balanceLeaders: false };
   const { host } = await start(first, undefined, () => FAST, options);
   let other = await start(second, undefined, () => FAST, options);
@@ -46,7 +45,6 @@ test("a group returns to a process that has deleted it, kept it, or restarted wi
 
 test("a replica that stops between applying its removal and its return starts again", async () => {
   const [first, second] = await addressesFor(2);
-  if (first === undefined || second === undefined) throw new Error("expected two addresses");
   const tolerant = () => ({ ...FAST, stateMachine: () => new TextStateMachine() });
   const { host } = await start(first, undefined, tolerant);
   const other = await start(second, undefined, () => FAST);
@@ -68,7 +66,6 @@ test("a replica that stops between applying its removal and its return starts ag
 
 test("a folder without bootstrap ids opens, and a group returns despite an empty tombstone", async () => {
   const [first, second] = await addressesFor(2);
-  if (first === undefined || second === undefined) throw new Error("expected two addresses");
   const dataDir = temporaryFolder();
   const written = new URL("../../../raft/storage/old-versions/groups-409ad198.mdb.gz", import.meta.url);
   mkdirSync(join(dataDir, "log"));
@@ -86,7 +83,6 @@ test("a folder without bootstrap ids opens, and a group returns despite an empty
 
 test("an older host's folder opens with its states, snapshots and later writes", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("expected an address");
   const dataDir = temporaryFolder();
   const written = new URL("../../../raft/storage/old-versions/host-409ad198.json.gz", import.meta.url);
   const files: Record<string, string> = JSON.parse(gunzipSync(readFileSync(written)).toString());

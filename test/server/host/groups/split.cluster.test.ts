@@ -4,7 +4,7 @@ import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { runInProcess } from "../../../cli/recorded-output.js";
-import { addressesFor } from "../../services/nodes.js";
+import { addressesFor } from "../../../support/nodes.js";
 import { type Process, splitIds, start, wordsOf } from "../shards.js";
 
 /** Starts group 1 with the first process as its only voter and the others as learners. */

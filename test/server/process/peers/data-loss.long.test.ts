@@ -1,28 +1,25 @@
 // A voter restarts with an empty data folder or a stale copy of its own. It must not vote or count towards a quorum, it stops
 // with advice, and no acknowledged write is lost. These tests use real LMDB files and HTTP/2.
 
-import { cpSync, mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { DataLossDetected } from "../../../../src/raft/runtime/errors.js";
 import type { EmbedOptions } from "../../../../src/server/embed-options.js";
-import { embedRaftNode } from "../../../../src/server/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../../src/server/embedded-node.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
-import { freePorts } from "../../../store/cluster.js";
-import { closeAfterTest } from "../../../support/teardown.js";
-import { TextStateMachine } from "../../../support/text-state-machine.js";
+import { startWords } from "../../../support/nodes.js";
+import { freePorts } from "../../../support/ports.js";
+import { temporaryFolder } from "../../../support/temporary-folder.js";
+import type { TextStateMachine } from "../../../support/text-state-machine.js";
 
 type Node = EmbeddedNode<TextStateMachine>;
 const PATIENCE = { deadlineMs: 20_000 };
 
 class Group {
-  readonly #dir = mkdtempSync(join(tmpdir(), "raft-node-memory-"));
+  readonly #dir = temporaryFolder();
 
-  constructor(private readonly ports: readonly number[]) {
-    onTestFinished(() => rmSync(this.#dir, { recursive: true, force: true }));
-  }
+  constructor(private readonly ports: readonly number[]) {}
 
   static async of(size: number): Promise<Group> {
     return new Group(await freePorts(size));
@@ -36,19 +33,10 @@ class Group {
     return `127.0.0.1:${this.ports[Number(id) - 1]}`;
   }
 
-  async start(id: bigint, options: Partial<EmbedOptions<TextStateMachine>> = {}): Promise<Node> {
-    const node = await embedRaftNode({
-      id,
-      clusterId: "memory",
-      dataDir: this.folder(id),
-      listen: { host: "127.0.0.1", port: this.ports[Number(id) - 1] ?? 0 },
-      members: [1n, 2n, 3n].map((member) => ({ id: member, address: this.address(member) })),
-      stateMachine: async () => new TextStateMachine(),
-      tickIntervalMs: 20,
-      ...options,
-    });
-    closeAfterTest(node);
-    return node;
+  start(id: bigint, options: Partial<EmbedOptions<TextStateMachine>> = {}): Promise<Node> {
+    const members = [1n, 2n, 3n].map((member) => ({ id: member, address: this.address(member) }));
+    const own = { clusterId: "memory", dataDir: this.folder(id), members, tickIntervalMs: 20 };
+    return startWords({ id, address: this.address(id) }, { ...own, ...options });
   }
 
   /** Starts nodes 1 to 3 with node 1 as the leader. Every node has heard from every other. */

@@ -16,9 +16,10 @@ import { DataLossDetected } from "../../../../src/raft/runtime/errors.js";
 import { clientRoutes } from "../../../../src/server/services/client-service.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { watchedLogger } from "../../../raft/storage/support.js";
+import { transportTo } from "../../../support/calls.js";
+import { addressesFor, leaderOf, startWords, type TestAddress } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { byId, createEverywhere, start, startHosts, textOf } from "../../host/hosts.js";
-import { addressesFor, leaderOf, startWords, type TestAddress, transportTo } from "../../services/nodes.js";
 
 const PATIENT = { deadlineMs: 30_000 };
 /** The outcome must not depend on how soon a peer calls or responds. */
@@ -36,7 +37,7 @@ async function startGroup(count: number) {
 
 /** Returns the folder of a cluster of one node, which has acknowledged a write where no other node could call it. */
 async function folderOfTwin(id: bigint, word: string): Promise<string> {
-  const [{ address } = expect.fail("there is one address")] = await addressesFor(1);
+  const [{ address }] = await addressesFor(1);
   const dataDir = temporaryFolder();
   const twin = await startWritable({ id, address }, { members: [{ id, address }], dataDir });
   await twin.write(word, PATIENT);

@@ -37,9 +37,9 @@ import {
   startShopNode,
 } from "../../../client/database/shop.js";
 import { failureOf } from "../../../support/failure.js";
+import { addressesFor } from "../../../support/nodes.js";
 import { SERVERS } from "../../../support/own-servers.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
-import { addressesFor } from "../nodes.js";
 
 const TEA = { item: "tea", count: 1 };
 const TOKENS = {
@@ -219,7 +219,7 @@ test("the feed does not skip the change of a handler of previous, which has no r
   const members = await addressesFor(2);
   const [, old] = await Promise.all(members.map((at, i) => startShopNode(at, members, Object(releases[i]))));
   await old?.commands.drop("tea");
-  const feed = connectShop([members[0]?.address ?? ""]).changes({ after: 0n });
+  const feed = connectShop([members[0].address]).changes({ after: 0n });
   await expect(feed.next()).rejects.toThrow(ChangesCompacted);
 });
 

@@ -11,8 +11,8 @@ import type { ProposeResult } from "../../../../src/raft/runtime/requests/propos
 import { takeCommand } from "../../../../src/server/group/command-forwarding.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
+import { serve, transportTo } from "../../../support/calls.js";
 import { FAKE_DIALER, FakeNode } from "../fakes.js";
-import { serve, transportTo } from "../nodes.js";
 
 interface StartedCall {
   readonly hasSignal: boolean;

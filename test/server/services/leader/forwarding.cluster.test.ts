@@ -7,8 +7,9 @@ import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import type { EmbedOptions } from "../../../../src/server/embed-options.js";
 import { clientRoutes } from "../../../../src/server/services/client-service.js";
 import { leaderOnly } from "../../../../src/server/services/leader/leader-only.js";
+import { errorOf, PROTOCOLS, transportTo } from "../../../support/calls.js";
+import { addressesFor, leaderOf, startWords } from "../../../support/nodes.js";
 import type { TextStateMachine } from "../../../support/text-state-machine.js";
-import { addressesFor, errorOf, leaderOf, PROTOCOLS, startWords, transportTo } from "../nodes.js";
 
 async function group(options: Partial<EmbedOptions<TextStateMachine>>) {
   const members = await addressesFor(3);

@@ -11,8 +11,8 @@ import { type RaftNodeErrorCode, SERVICE_REASONS } from "../../../../src/raft/ru
 import { FORWARDED_HEADER, type LeaderOperation } from "../../../../src/server/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../../src/server/services/leader/leader-calls.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
+import { serve } from "../../../support/calls.js";
 import { contextOf, FakeNode } from "../fakes.js";
-import { serve } from "../nodes.js";
 
 function setUp(options: Partial<LeaderCallsOptions> = {}) {
   const node = new FakeNode();

@@ -18,8 +18,9 @@ import {
 } from "../../../../src/index.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";
+import { errorOf, PROTOCOLS, transportTo } from "../../../support/calls.js";
+import { addressesFor, leaderOf, startWords } from "../../../support/nodes.js";
 import type { TextStateMachine } from "../../../support/text-state-machine.js";
-import { addressesFor, errorOf, leaderOf, PROTOCOLS, startWords, transportTo } from "../nodes.js";
 import { Topics } from "../own-service.js";
 
 type Replica = RaftGroup<TextStateMachine>;

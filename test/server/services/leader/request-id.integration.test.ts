@@ -10,7 +10,7 @@ import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
 import { RecordingLogger } from "../../../raft/transport/support/doubles.js";
-import { serve, transportTo } from "../nodes.js";
+import { serve, transportTo } from "../../../support/calls.js";
 
 /** Starts a node whose Set accepts only the key "fine". With `leaderAddress`, it forwards all calls there. */
 async function startNode(id: bigint, leaderAddress?: string) {

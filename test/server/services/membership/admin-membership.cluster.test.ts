@@ -4,16 +4,8 @@
 import { createClient } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { RaftAdminService } from "../../../../src/gen/service_pb.js";
-import {
-  leaderOf,
-  onceAllRespond,
-  PROTOCOLS,
-  refusalOf,
-  startGroup,
-  startWords,
-  transportTo,
-  untilAllHold,
-} from "../nodes.js";
+import { PROTOCOLS, refusalOf, transportTo } from "../../../support/calls.js";
+import { leaderOf, onceAllRespond, startGroup, startWords, untilAllHold } from "../../../support/nodes.js";
 
 describe.each(PROTOCOLS)("membership over %s", (protocol) => {
   test("grows from one member to three and shrinks again, through any node", async () => {

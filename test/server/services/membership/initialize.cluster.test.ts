@@ -8,8 +8,9 @@ import { newHardState } from "../../../../src/raft/core/messages.js";
 import { bootstrapRecord, bootstrapSnapshot } from "../../../../src/raft/runtime/bootstrap/initialize.js";
 import { LmdbStorage } from "../../../../src/raft/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
+import { refusalOf, transportTo } from "../../../support/calls.js";
+import { addressesFor, leaderOf, startWords, untilAllHold } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
-import { addressesFor, leaderOf, refusalOf, startWords, transportTo, untilAllHold } from "../nodes.js";
 
 test("concurrent and repeated requests to all nodes create one group", async () => {
   const members = await addressesFor(3);
@@ -27,7 +28,6 @@ test("concurrent and repeated requests to all nodes create one group", async () 
 
 test("a single node serves writes, and keeps them across a restart", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("a node is missing");
   const dataDir = temporaryFolder();
   const first = await startWords(at, { dataDir });
   const admin = createClient(RaftAdminService, transportTo(at));
@@ -60,7 +60,6 @@ test("a learner may be among the first members", async () => {
 
 test("a node that is already a member refuses, as does any node for an invalid request", async () => {
   const [one, two, three] = await addressesFor(3);
-  if (one === undefined || two === undefined || three === undefined) throw new Error("a node is missing");
   const waiting = await startWords(three);
   await startWords(one, { members: [one] });
   const member = createClient(RaftAdminService, transportTo(one));
@@ -102,7 +101,7 @@ test("a crash right after initializing leaves the same state as a start with the
   const open = async (dataDir: string, bootstrap: boolean) =>
     LmdbStorage.open({
       dir: join(dataDir, "log"),
-      clusterId: "services",
+      clusterId: "test",
       nodeId: 1n,
       snapshots: await SnapshotFiles.open(join(dataDir, "snapshots")),
       bootstrap: bootstrap ? record : undefined,

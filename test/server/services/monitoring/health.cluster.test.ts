@@ -17,7 +17,6 @@ import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import type { NodeStatus } from "../../../../src/raft/runtime/status/status.js";
 import { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
-import { startRaftHost } from "../../../../src/server/host/start-raft-host.js";
 import type { AccessOptions } from "../../../../src/server/security/access.js";
 import { createToken, tokenLines } from "../../../../src/server/services/access/access-tokens.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
@@ -27,11 +26,10 @@ import { Readiness } from "../../../../src/server/services/monitoring/readiness.
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { TestCluster } from "../../../store/cluster.js";
 import { nodeStatus } from "../../../support/node-status.js";
-import { closeAfterTest } from "../../../support/teardown.js";
+import { addressesFor, startHost, startWords, type TestAddress } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { BlockedTextStateMachine, TextStateMachine } from "../../../support/text-state-machine.js";
 import { FAKE_DIALER, FakeNode } from "../fakes.js";
-import { addressesFor, startWords, type TestAddress } from "../nodes.js";
 
 const { SERVING, NOT_SERVING, SERVICE_UNKNOWN } = HealthCheckResponse_ServingStatus;
 
@@ -196,26 +194,21 @@ test("more than a thousand watches share one timer and one check, and each learn
 describe("a host", () => {
   const naming = (id: number) => ({ headers: { "raft-group": `${id}` } });
 
-  async function startHost({ self, access }: { self?: TestAddress; access?: AccessOptions } = {}) {
-    const { id, address } = self ?? (await addressesFor(1))[0] ?? expect.fail();
-    const host = await startRaftHost({
-      id,
+  async function startWatchedHost({ self, access }: { self?: TestAddress; access?: AccessOptions } = {}) {
+    const at = self ?? (await addressesFor(1))[0];
+    const host = await startHost(at, {
       access,
-      clusterId: "test",
-      dataDir: temporaryFolder(),
-      listen: address,
       // A watch that delayed the shutdown would exceed the test's timeout.
       shutdownGraceMs: 600_000,
       group: () => ({ stateMachine: async () => new TextStateMachine() }),
     });
-    closeAfterTest(host);
     const dialer = new ConnectDialer();
     onTestFinished(() => dialer.close());
     return { host, client: createClient(Health, dialer.dial(formatAddress(host.address))) };
   }
 
   test("reports its own readiness to a watch without a group, until it closes", async () => {
-    const { host, client } = await startHost();
+    const { host, client } = await startWatchedHost();
     const watch = client.watch({})[Symbol.asyncIterator]();
     expect(await nextStatus(watch)).toBe(SERVING);
     const space = vi.spyOn(GroupLogs.prototype, "space", "get").mockReturnValue("exhausted");
@@ -226,7 +219,7 @@ describe("a host", () => {
   });
 
   test.for([0, 7])("reports the readiness of group %i to the calls that name it", async (id) => {
-    const { host, client } = await startHost();
+    const { host, client } = await startWatchedHost();
     await expect(client.check({}, naming(id))).rejects.toMatchObject({ code: Code.NotFound });
     await expect.poll(() => client.check({})).toMatchObject({ status: SERVING });
     // The host is no member of this group, which has no leader.
@@ -238,7 +231,7 @@ describe("a host", () => {
 
   test("that has left group 0 passes probes, but keeps channels away", async () => {
     const members = await addressesFor(2);
-    const [first, second] = await Promise.all(members.map((self) => startHost({ self })));
+    const [first, second] = await Promise.all(members.map((self) => startWatchedHost({ self })));
     if (first === undefined || second === undefined) throw new Error("a host is missing");
     const watch = first.client.watch({})[Symbol.asyncIterator]();
     await expect.poll(() => nextStatus(watch)).toBe(SERVING);
@@ -258,7 +251,7 @@ describe("a host", () => {
   });
 
   test("keeps the watch of an absent group open, and follows the group while it is here", async () => {
-    const { host, client } = await startHost();
+    const { host, client } = await startWatchedHost();
     const watch = client.watch({}, naming(7))[Symbol.asyncIterator]();
     expect(await nextStatus(watch)).toBe(SERVICE_UNKNOWN);
     await host.createGroup({ id: 7, members: [{ id: 1, address: formatAddress(host.address) }] });
@@ -275,7 +268,7 @@ describe("a host", () => {
     const access = { tokensFile: join(folder, "tokens.toml"), peerTokenFile: join(folder, "peer") };
     await writeFile(access.tokensFile, tokenLines(entry).join("\n"));
     await writeFile(access.peerTokenFile, entry.token, { mode: 0o600 });
-    const { host } = await startHost({ access });
+    const { host } = await startWatchedHost({ access });
     const address = formatAddress(host.address);
     const client = createClient(Health, createGrpcTransport({ baseUrl: `http://${address}` }));
     const watch = (headers: Record<string, string>): Promise<unknown> =>
@@ -297,7 +290,6 @@ describe("a host", () => {
 
 test("a node is not ready until it has caught up after starting", async () => {
   const [at] = await addressesFor(1);
-  if (at === undefined) throw new Error("no address");
   const words = new BlockedTextStateMachine();
   const { httpAddress } = await startWords(at, {
     members: [at],

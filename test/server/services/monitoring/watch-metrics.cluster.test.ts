@@ -2,7 +2,8 @@ import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftMetricsService, Role } from "../../../../src/gen/service_pb.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
-import { errorOf, PROTOCOLS, refusalOf, startGroup, transportTo } from "../nodes.js";
+import { errorOf, PROTOCOLS, refusalOf, transportTo } from "../../../support/calls.js";
+import { startGroup } from "../../../support/nodes.js";
 
 test.each(PROTOCOLS)(
   "metrics are sent at once and on every change, until the node stops, over %s",
@@ -15,7 +16,7 @@ test.each(PROTOCOLS)(
     const first = (await stream.next()).value;
     // Only the unary call includes the time and the disk usage.
     expect(first).toEqual({ ...(await client.metrics({})), nowMs: 0n, usage: undefined });
-    expect(first).toMatchObject({ id: 1n, role: Role.LEADER, clusterId: "services" });
+    expect(first).toMatchObject({ id: 1n, role: Role.LEADER, clusterId: "test" });
     const waiting = stream.next();
     const { index } = await leader.node.propose(Buffer.from("word"));
     // Intermediate updates may come first, but one must report the applied write.
