@@ -1,6 +1,7 @@
 // Checks that the commands suggested to an operator are valid.
 
 import { expect } from "vitest";
+import type { Finding } from "../../src/admin/diagnosis/finding.js";
 import { type CommandTree, commandTree } from "../../src/cli/completion/command-tree.js";
 import { createProgram } from "../../src/cli/program.js";
 
@@ -18,4 +19,14 @@ export function expectKnownCommands(text: string): void {
     const flags = command?.options.map(({ flag }) => flag);
     for (const [flag] of words.matchAll(/--[a-z-]+/g)) expect(flags, words).toContain(flag);
   }
+}
+
+/** Returns a line for each finding that is not "ok", and checks that it has advice. */
+export function complaintsOf(findings: readonly Finding[]): string[] {
+  return findings.flatMap(({ severity, passes, check, subject, says, advice }) => {
+    if (severity === "ok") return [];
+    expect(advice, says).toBeTruthy();
+    expectKnownCommands(advice ?? "");
+    return [`${passes ? "passing" : severity} ${check} ${subject}: ${says}`];
+  });
 }

@@ -7,6 +7,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { connectDatabase } from "../../src/client.js";
 import { RaftClientService } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
+import { startProcess } from "../support/processes.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
@@ -29,8 +30,7 @@ async function service() {
       PORT: `${ports[id + 2]}`,
       DATA: join(folder, `${id}`),
     };
-    const node = new TestProcess(process.execPath, ["examples/seats.mjs"], { cwd: PROJECT_ROOT, env });
-    onTestFinished(() => node.kill());
+    const node = startProcess(["examples/seats.mjs"], { cwd: PROJECT_ROOT, env });
     running.set(id, node);
     await node.says(/Server listening/);
   };
@@ -61,8 +61,7 @@ test("a node in a worker of node:cluster, as under pm2, serves its port", async 
     cluster.setupPrimary({ exec: "test/e2e/embedder.mjs", execArgv: [], args: process.argv.slice(1) });
     cluster.fork().on("exit", (status) => process.exit(status));`;
   const args = ["-e", primary, `${port}`, temporaryFolder()];
-  const node = new TestProcess(process.execPath, args, { cwd: PROJECT_ROOT, detached: true });
-  onTestFinished(() => node.kill());
+  const node = startProcess(args, { cwd: PROJECT_ROOT, detached: true });
   await node.says(/listening/);
   const transport = createConnectTransport({ baseUrl: `http://127.0.0.1:${port}`, httpVersion: "2" });
   const client = createClient(RaftClientService, transport);
@@ -118,8 +117,7 @@ test("the seats example handles SIGTERM while its node starts", async () => {
     "examples/seats.mjs",
   ];
   const env = { ADDRESSES: address, ADVERTISE: address, DATA: folder };
-  const node = new TestProcess(process.execPath, args, { cwd: PROJECT_ROOT, env });
-  onTestFinished(() => node.kill());
+  const node = startProcess(args, { cwd: PROJECT_ROOT, env });
   expect(await node.finished).toMatchObject({ status: 0 });
 });
 

@@ -14,7 +14,8 @@ import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { type Authority, createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { freePorts } from "../support/ports.js";
-import { TestProcess } from "../support/test-process.js";
+import { startProcess } from "../support/processes.js";
+import type { TestProcess } from "../support/test-process.js";
 import { userProject } from "../support/user-project.js";
 import { saveFiles } from "./script.js";
 
@@ -39,9 +40,7 @@ async function prepareCluster(authority: Authority, size: number) {
       ADVERTISE: address,
       DATA: `data/${endpoints.indexOf(address)}`,
     };
-    const node = new TestProcess(process.execPath, ["http2-server.mjs"], { cwd: folder, env });
-    onTestFinished(() => node.kill());
-    return node;
+    return startProcess(["http2-server.mjs"], { cwd: folder, env });
   };
   const token = readFileSync(path("worker.token"), "utf8").trim();
   const tls = authority.issue("worker");

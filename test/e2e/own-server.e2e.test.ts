@@ -2,12 +2,13 @@
 
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { RaftClientService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { transportTo } from "../support/calls.js";
 import { addressesFor, type TestAddress } from "../support/nodes.js";
+import { startProcess } from "../support/processes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { TestProcess } from "../support/test-process.js";
+import type { TestProcess } from "../support/test-process.js";
 
 const PATIENT = { timeoutMs: 30_000 };
 
@@ -17,8 +18,7 @@ test.each(["connectNodeAdapter", "fastify"])("on %s, killing the leader loses no
   const peers = members.map(({ id, address }) => `${id}=${address}`).join(",");
   const start = async ({ id }: TestAddress): Promise<TestProcess> => {
     const args = ["test/e2e/own-server.mjs", server, `${id}`, peers, join(folder, `${id}`)];
-    const running = new TestProcess(process.execPath, args);
-    onTestFinished(() => running.kill());
+    const running = startProcess(args);
     await running.says(/listening/);
     return running;
   };

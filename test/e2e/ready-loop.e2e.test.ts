@@ -6,15 +6,16 @@ import { create } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { build } from "esbuild";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { ConfChangeType, ConfChangeV2Schema, MessageSchema, MessageType } from "../../src/gen/eraftpb_pb.js";
 import { PlacementCenterService } from "../../src/gen/service_pb.js";
 import { encodeConfChange } from "../../src/raft/core/confchange/conf-change.js";
 import { encodeMessage } from "../../src/raft/core/index.js";
 import { freePorts } from "../support/ports.js";
+import { startProcess } from "../support/processes.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { TestProcess } from "../support/test-process.js";
+import type { TestProcess } from "../support/test-process.js";
 
 async function installExample(): Promise<{ start: (id: number) => TestProcess; base: number }> {
   const cwd = temporaryFolder();
@@ -33,9 +34,7 @@ async function installExample(): Promise<{ start: (id: number) => TestProcess; b
   const [base = 0] = await freePorts(5);
   const start = (id: number): TestProcess => {
     const env = { BASE_PORT: `${base}` };
-    const node = new TestProcess(process.execPath, ["ready-loop.mjs", `${id}`], { cwd, env, stdin: true });
-    onTestFinished(() => node.kill());
-    return node;
+    return startProcess(["ready-loop.mjs", `${id}`], { cwd, env, stdin: true });
   };
   return { start, base };
 }

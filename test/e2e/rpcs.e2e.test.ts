@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { createClient, type Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { ConfChangeType, ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import { Health, HealthCheckResponse_ServingStatus } from "../../src/gen/grpc/health/v1/health_pb.js";
 import { MembershipContextSchema } from "../../src/gen/records/raft_pb.js";
@@ -24,8 +24,8 @@ import {
   Role,
 } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
+import { startProcess } from "../support/processes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { TestProcess } from "../support/test-process.js";
 import { startListening } from "./support.js";
 
 const CLUSTER = "rpcs";
@@ -324,8 +324,7 @@ test("an embedder's process serves custom commands and queries, also after SIGKI
   const [port = 0] = await freePorts(1);
   const folder = temporaryFolder();
   const startEmbedder = async () => {
-    const node = new TestProcess(process.execPath, [EMBEDDER, String(port), folder]);
-    onTestFinished(() => node.kill());
+    const node = startProcess([EMBEDDER, String(port), folder]);
     await node.says(/listening/);
     return node;
   };

@@ -3,8 +3,9 @@
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { expect, onTestFinished } from "vitest";
+import { expect } from "vitest";
 import { freePorts } from "../support/ports.js";
+import { startProcess } from "../support/processes.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import type { Finished } from "../support/test-process.js";
 import { TestProcess } from "../support/test-process.js";
@@ -17,9 +18,7 @@ const WAIT_MS = 90_000;
 
 /** Starts the command. Must be called inside a test. */
 export function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): TestProcess {
-  const running = new TestProcess(process.execPath, [MAIN, ...args], { cwd: PROJECT_ROOT, env });
-  onTestFinished(() => running.kill());
-  return running;
+  return startProcess([MAIN, ...args], { cwd: PROJECT_ROOT, env });
 }
 
 /** Starts a node and waits until it listens. */

@@ -1,11 +1,12 @@
 // Tests a database's change feed, leases and table commands beside real nodes of an earlier version. See upgrade.e2e.test.ts for OLDER_CHECKOUT.
 
 import { join } from "node:path";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { freePorts } from "../support/ports.js";
+import { startProcess } from "../support/processes.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { TestProcess } from "../support/test-process.js";
+import type { TestProcess } from "../support/test-process.js";
 import { retryUntilOk, runOk } from "./support.js";
 
 const { OLDER_CHECKOUT = "" } = process.env;
@@ -19,9 +20,7 @@ async function cluster() {
   const env = { PLACEMENT_ENDPOINTS: endpoints.join(","), PLACEMENT_DEADLINE_MS: "30000" };
   const start = (id: number, checkout: string, hasLeases = false): TestProcess => {
     const options = JSON.stringify({ checkout, id, members, hasLeases, dataDir: join(folder, `${id}`) });
-    const node = new TestProcess(process.execPath, [FEED_NODE, options], { stdin: true });
-    onTestFinished(() => node.kill());
-    return node;
+    return startProcess([FEED_NODE, options], { stdin: true });
   };
   return { endpoints, env, start };
 }

@@ -2,11 +2,12 @@
 // without it the tests are skipped. `npm run test:release` builds that checkout and runs them.
 
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { DATABASE_VERSION, formatWith, NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
+import { startProcess } from "../support/processes.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
@@ -38,9 +39,7 @@ async function groupOfThree(): Promise<Group> {
     startNode: async (main, id) => {
       const place = ["--data", join(folder, String(id)), "--listen", addresses[id - 1] ?? ""];
       const args = ["start", "--id", String(id), "--cluster-id", "mixed", "--members", members, ...place];
-      const node = new TestProcess(process.execPath, [main, ...args], { cwd: PROJECT_ROOT });
-      onTestFinished(() => node.kill());
-      return node;
+      return startProcess([main, ...args], { cwd: PROJECT_ROOT });
     },
   };
 }
@@ -160,9 +159,7 @@ async function payingCluster(isDurable: boolean) {
       prefix,
       retries,
     };
-    const node = new TestProcess(process.execPath, [PAYING_NODE, JSON.stringify(options)], { stdin: true });
-    onTestFinished(() => node.kill());
-    return node;
+    return startProcess([PAYING_NODE, JSON.stringify(options)], { stdin: true });
   };
   const launch = async (
     id: number,

@@ -14,6 +14,7 @@ import { transportLimits } from "../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../src/raft/transport/listeners.js";
 import { callUnary } from "../../src/rpc/dialing/unary.js";
 import { ManualClock } from "../../src/testing.js";
+import { dialerOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { relayTo } from "../support/relay.js";
 import { TestProcess } from "../support/test-process.js";
@@ -153,8 +154,7 @@ test("a large write survives a link that delays the acknowledgement of a PING", 
 
 test("dialAnew bypasses the reconnect backoff", async () => {
   const [port = 0] = await freePorts(1);
-  const dialer = new ConnectDialer({ limits: { backoffMinMs: 60_000, backoffMaxMs: 60_000 } });
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf({ limits: { backoffMinMs: 60_000, backoffMaxMs: 60_000 } });
   const exists = (transport: Transport) =>
     callUnary(transport, KvService.method.exists, { key: "k" }, { timeoutMs: 5_000 });
   const address = `127.0.0.1:${port}`;
@@ -245,8 +245,7 @@ describe("connection cleanup", () => {
     const [one, other] = await Promise.all([serve(), serve()]);
     // An idle connection that relied on the grace period would stay open forever.
     const limits = { closeGraceMs: Number.POSITIVE_INFINITY };
-    const dialer = new ConnectDialer({ maxSessions: 1, limits });
-    onTestFinished(() => dialer.close());
+    const dialer = dialerOf({ maxSessions: 1, limits });
     await calls[kind]?.(dialer.dial(one.address));
     expect(one.connections.size).toBeGreaterThan(0);
     // The dialler keeps only one session.

@@ -3,9 +3,9 @@
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { RaftClientService } from "../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { clientRoutes } from "../../src/server/services/client-service.js";
+import { dialerOf } from "../support/client.js";
 import { ForeignMember } from "../support/foreign-member.js";
 import type { TestAddress } from "../support/nodes.js";
 import { addressesFor, startWords } from "../support/nodes.js";
@@ -60,8 +60,7 @@ test("a foreign member replicates, votes and leads", async () => {
   await expect.poll(() => [one.stateMachine.text, two.stateMachine.text]).toEqual(["ab", "ab"]);
   await other.node.readIndex();
   // The foreign leader serves no client calls. The forwarding node reports that, and that nothing was written.
-  const dialer = new ConnectDialer();
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf();
   const client = createClient(RaftClientService, dialer.dial(addresses.get(other.node.id) ?? ""));
   const refused = await client.write({ command: Buffer.from("x") }).catch((error: unknown) => error);
   expect(refused).toMatchObject({ code: Code.Unimplemented });

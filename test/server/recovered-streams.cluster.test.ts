@@ -11,6 +11,8 @@ import { embedRaftNode } from "../../src/index.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { startPlacementCenter } from "../../src/store/server.js";
 import { first } from "../machine/command-machines/migration/releases.js";
+import { clientOf } from "../support/client.js";
+import { drain } from "../support/iteration.js";
 import { addressesFor, type TestAddress } from "../support/nodes.js";
 import { closeAfterTest } from "../support/teardown.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -53,9 +55,6 @@ async function interruptedStreams() {
   while ((await watch.next()).value?.revision === 0n);
   await Promise.all([stream.next(), client.members(), metrics.members({})]);
   await Promise.all(nodes.map((node) => node.close()));
-  const drain = async (updates: AsyncIterable<unknown>): Promise<void> => {
-    for await (const _ of updates);
-  };
   const expectEnded = async (): Promise<void> => {
     await expect(drain(watch)).rejects.toMatchObject({ reason: "compacted" });
     expect(await drain(stream).catch((error: unknown) => errorDetail(error)?.reason)).toBe("compacted");
@@ -81,8 +80,7 @@ test("streams end at a node that was added after the recovery", async () => {
   await recoverNode(dataDir, { address });
   await startCenter({ ...survivor, address }, { dataDir });
   const added = { id: 3n, address: lost.address };
-  const operator = new PlacementClient({ endpoints: address, ...PATIENT });
-  onTestFinished(() => operator.close());
+  const operator = clientOf(address, PATIENT);
   const { node } = await startCenter(added, { dataDir: temporaryFolder() });
   await operator.addLearner(added.id, added.address);
   await node.leaderKnown(PATIENT);

@@ -9,23 +9,20 @@ import { runInProcess } from "../cli/recorded-output.js";
 import { NODE } from "../client/database/job-nodes.js";
 import { MINE } from "../client/database/jobs.js";
 import { PATIENT } from "../client/database/shop.js";
-import { gateOf } from "../raft/runtime/support.js";
 import { TestCluster } from "../store/cluster.js";
 import { errorOf, transportTo } from "../support/calls.js";
+import { gate } from "../support/gate.js";
+import { drain } from "../support/iteration.js";
 import { addressesFor, startHost, startNode } from "../support/nodes.js";
 
 const WAIT = { timeout: 20_000 };
 
 function holdApply(machine: StateMachine): Cancel {
-  const [release, gate] = gateOf();
+  const { open: release, opened } = gate();
   const apply = machine.apply.bind(machine);
-  machine.apply = (...input) => gate.then(() => apply(...input));
+  machine.apply = (...input) => opened.then(() => apply(...input));
   onTestFinished(release);
   return release;
-}
-
-async function drain(stream: AsyncIterable<unknown>): Promise<void> {
-  for await (const _ of stream);
 }
 
 async function doctor(address: string): Promise<string> {

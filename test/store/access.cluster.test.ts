@@ -6,7 +6,7 @@ import { request } from "node:http";
 import { join } from "node:path";
 import { connect } from "node:tls";
 import { create, toBinary, toJsonString } from "@bufbuild/protobuf";
-import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
+import { createClient, type Transport } from "@connectrpc/connect";
 import {
   compressionGzip,
   createConnectTransport,
@@ -32,6 +32,7 @@ import { startPlacementCenter } from "../../src/store/server.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { RecordingLogger } from "../raft/transport/support/doubles.js";
+import { codeOf } from "../support/calls.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -74,16 +75,6 @@ async function startOne(overrides: Partial<PlacementConfig> = {}) {
     ...overrides,
   });
   return { ...node, ...files, http: `http://${node.http}` };
-}
-
-/** Resolves with `ok`, or the name of the error code. */
-async function outcome(call: Promise<unknown>): Promise<string> {
-  try {
-    await call;
-    return "ok";
-  } catch (error) {
-    return Code[ConnectError.from(error).code];
-  }
 }
 
 describe("a node with tokens", () => {
@@ -129,10 +120,10 @@ describe("a node with tokens", () => {
             return;
         };
         const results = [
-          await outcome(kv.get({ key: "a" }, options)),
-          await outcome(kv.set({ key: "a" }, options)),
-          await outcome(watch()),
-          await outcome(admin.transferLeader({ nodeId: 9n }, options)),
+          await codeOf(kv.get({ key: "a" }, options)),
+          await codeOf(kv.set({ key: "a" }, options)),
+          await codeOf(watch()),
+          await codeOf(admin.transferLeader({ nodeId: 9n }, options)),
         ];
         return [role, results.join(" ")] as const;
       });
@@ -185,10 +176,10 @@ describe("a node with tokens", () => {
         const noParts = (async function* () {})();
         return [
           role,
-          await outcome(peers.sendRaftMessage({ message: [new Uint8Array([255])] }, { headers })),
-          await outcome(peers.installSnapshot(noParts, { headers })),
+          await codeOf(peers.sendRaftMessage({ message: [new Uint8Array([255])] }, { headers })),
+          await codeOf(peers.installSnapshot(noParts, { headers })),
           // The change is empty, so an authorized caller gets a different error.
-          await outcome(peers.sendRaftConfChange({ message: change }, { headers })),
+          await codeOf(peers.sendRaftConfChange({ message: change }, { headers })),
         ].join(" ");
       }),
     );
@@ -255,7 +246,7 @@ describe("a cluster with tokens", () => {
     expect((await client.members()).members).toHaveLength(3);
     // A caller without a token does not inherit the follower's.
     const forged = createClient(KvService, new ConnectDialer().dial(cluster.address(leader)));
-    expect(await outcome(forged.set({ key: "a" }, { headers: { "raft-forwarded": "2" } }))).toBe(
+    expect(await codeOf(forged.set({ key: "a" }, { headers: { "raft-forwarded": "2" } }))).toBe(
       "Unauthenticated",
     );
   });

@@ -3,7 +3,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { Etcd3 } from "etcd3";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -14,6 +14,7 @@ import { KvService, RaftClientService } from "../../src/gen/service_pb.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { encodeSet } from "../../src/store/kv/commands/kv-command.js";
 import { kvKeyUses } from "../../src/store/kv/kv-key-uses.js";
+import { codeOf } from "../support/calls.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -47,16 +48,6 @@ async function start(nodes: number) {
     return cluster.node(1n).reloadAccess();
   };
   return { cluster, http, write };
-}
-
-/** Resolves with `ok`, or the name of the error code. */
-async function outcome(call: PromiseLike<unknown>): Promise<string> {
-  try {
-    await call;
-    return "ok";
-  } catch (error) {
-    return Code[ConnectError.from(error).code];
-  }
 }
 
 test("a token gives native clients access only to its prefixes", async () => {
@@ -99,18 +90,18 @@ test("access to a lease requires write access to all of its keys", async () => {
   const { ID } = await lease.leaseGrant({ TTL: 600n }, as(made.app.token));
   const put = (key: string, token: string) => kv.put({ key: bytes(key), lease: ID }, as(token));
   await put("app/a", made.app.token);
-  expect(await outcome(lease.leaseTimeToLive({ ID, keys: true }, as(made.app.token)))).toBe("ok");
+  expect(await codeOf(lease.leaseTimeToLive({ ID, keys: true }, as(made.app.token)))).toBe("ok");
   await put("other", made.all.token);
-  expect(await outcome(lease.leaseRevoke({ ID }, as(made.app.token)))).toBe("PermissionDenied");
-  expect(await outcome(put("app/b", made.app.token))).toBe("PermissionDenied");
-  expect(await outcome(lease.leaseTimeToLive({ ID, keys: true }, as(made.app.token)))).toBe(
+  expect(await codeOf(lease.leaseRevoke({ ID }, as(made.app.token)))).toBe("PermissionDenied");
+  expect(await codeOf(put("app/b", made.app.token))).toBe("PermissionDenied");
+  expect(await codeOf(lease.leaseTimeToLive({ ID, keys: true }, as(made.app.token)))).toBe(
     "PermissionDenied",
   );
-  expect(await outcome(lease.leaseTimeToLive({ ID }, as(made.app.token)))).toBe("ok");
+  expect(await codeOf(lease.leaseTimeToLive({ ID }, as(made.app.token)))).toBe("ok");
   expect((await lease.leaseLeases({}, as(made.app.token))).leases).toMatchObject([{ ID }]);
-  expect(await outcome(lease.leaseGrant({ TTL: 600n }, as(made.reader.token)))).toBe("PermissionDenied");
-  expect(await outcome(lease.leaseRevoke({ ID }, as(made.reader.token)))).toBe("PermissionDenied");
-  expect(await outcome(lease.leaseRevoke({ ID }, as(made.all.token)))).toBe("ok");
+  expect(await codeOf(lease.leaseGrant({ TTL: 600n }, as(made.reader.token)))).toBe("PermissionDenied");
+  expect(await codeOf(lease.leaseRevoke({ ID }, as(made.reader.token)))).toBe("PermissionDenied");
+  expect(await codeOf(lease.leaseRevoke({ ID }, as(made.all.token)))).toBe("ok");
 });
 
 test("a limited token cannot revoke a lease while the put of a foreign key is in flight", async () => {
@@ -193,7 +184,7 @@ test("each watch is authorized separately, and a change of prefixes ends the str
   await kv.put({ key: bytes("app/a") }, { headers });
   expect(await next()).toMatchObject({ watchId: 0n, events: [{ kv: { key: bytes("app/a") } }] });
   await write(textOf({ ...made, app: { ...made.app, prefixes: ["shared/"] } }));
-  expect(await outcome(next())).toBe("Unavailable");
+  expect(await codeOf(next())).toBe("Unavailable");
   const again = open("app/a", "shared/a");
   expect(await again()).toMatchObject(refused);
   expect(await again()).toMatchObject({ watchId: 0n, created: true, canceled: false });

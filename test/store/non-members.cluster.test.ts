@@ -6,23 +6,13 @@ import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { KV, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, ReadConsistency } from "../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
-import { errorDetail } from "../../src/protocol/connect-errors.js";
-import { clientOf } from "../support/client.js";
+import { outcomeOf } from "../support/calls.js";
+import { clientOf, dialerOf } from "../support/client.js";
 import { onceAllRespond } from "../support/nodes.js";
 import { TestCluster } from "./cluster.js";
 
 const consistency = ReadConsistency.SERIALIZABLE;
 const range = { range: { case: "prefix", value: "" } } as const;
-
-async function reasonOf(call: Promise<unknown>): Promise<string | undefined> {
-  try {
-    await call;
-    return "served";
-  } catch (error) {
-    return errorDetail(error)?.reason;
-  }
-}
 
 test("a removed node and a node that waits to be added reject all reads", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3, {
@@ -33,26 +23,25 @@ test("a removed node and a node that waits to be added reject all reads", async 
   const removed = (await cluster.follower()).node.id;
   await client.set("k", "old");
   await expect.poll(() => cluster.node(removed).store.exists("k")).toBe(true);
-  const dialer = new ConnectDialer();
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf();
   const kvOf = (id: bigint) => createClient(KvService, dialer.dial(cluster.address(id)));
 
   // This watch starts while the node is a member, and its next progress mark is ten minutes away.
   const watch = kvOf(removed).watch({ range, progressIntervalMs: 600_000 })[Symbol.asyncIterator]();
   expect((await watch.next()).value?.revision).toBe(1n);
   await onceAllRespond(() => client.remove(removed));
-  expect(await reasonOf(watch.next())).toBe("notMember");
+  expect(await outcomeOf(watch.next())).toBe("notMember");
   await client.delete("k");
   await cluster.startNode(4n, { join: true });
 
   for (const id of [removed, 4n]) {
     const kv = kvOf(id);
     const reasons = await Promise.all([
-      reasonOf(kv.get({ key: "k", consistency })),
-      reasonOf(kv.exists({ key: "k", consistency })),
-      reasonOf(kv.range({ range, consistency })),
-      reasonOf(kv.range({ range, consistency, revision: 1n })),
-      reasonOf(kv.watch({ range })[Symbol.asyncIterator]().next()),
+      outcomeOf(kv.get({ key: "k", consistency })),
+      outcomeOf(kv.exists({ key: "k", consistency })),
+      outcomeOf(kv.range({ range, consistency })),
+      outcomeOf(kv.range({ range, consistency, revision: 1n })),
+      outcomeOf(kv.watch({ range })[Symbol.asyncIterator]().next()),
     ]);
     expect(reasons).toEqual(Array(reasons.length).fill("notMember"));
 

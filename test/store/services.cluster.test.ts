@@ -9,9 +9,9 @@ import {
   RaftMetricsService,
   ReadConsistency,
 } from "../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
+import type { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
-import { clientOf } from "../support/client.js";
+import { clientOf, dialerOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";
 import { TestCluster } from "./cluster.js";
 import { sharedCluster } from "./shared-cluster.js";
@@ -19,8 +19,7 @@ import { sharedCluster } from "./shared-cluster.js";
 const emptyCluster = sharedCluster();
 
 function dialer(): ConnectDialer {
-  const dialed = new ConnectDialer();
-  onTestFinished(() => dialed.close());
+  const dialed = dialerOf();
   return dialed;
 }
 

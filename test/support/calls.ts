@@ -1,6 +1,6 @@
 // Serves and calls Connect services over HTTP/2, and tells how a call has ended.
 
-import { ConnectError, type ConnectRouter, type Transport } from "@connectrpc/connect";
+import { Code, ConnectError, type ConnectRouter, type Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { onTestFinished } from "vitest";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
@@ -40,4 +40,20 @@ export async function refusalOf(call: Promise<unknown>): Promise<{ reason: strin
 
 export function errorOf(call: Promise<unknown>): Promise<ConnectError> {
   return failureOf(call, ConnectError);
+}
+
+/** Returns "ok", or the name of the call's code, such as "NotFound". */
+export function codeOf(call: PromiseLike<unknown>): Promise<string> {
+  return Promise.resolve(call).then(
+    () => "ok",
+    (error: unknown) => Code[ConnectError.from(error).code],
+  );
+}
+
+/** Returns "ok", or the reason in the detail of the call's error. Any other error is returned as text. */
+export function outcomeOf(call: PromiseLike<unknown>): Promise<string> {
+  return Promise.resolve(call).then(
+    () => "ok",
+    (error: unknown) => errorDetail(error)?.reason ?? String(error),
+  );
 }

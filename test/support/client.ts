@@ -1,7 +1,8 @@
-// Clients of the store that are closed when their test ends.
+// Clients and dialers that are closed when their test ends.
 
 import { onTestFinished } from "vitest";
 import { PlacementClient, type PlacementClientOptions } from "../../src/client/store/client.js";
+import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 
 /** The default deadline is long enough for a busy machine. */
 export function clientOf(
@@ -11,4 +12,10 @@ export function clientOf(
   const client = new PlacementClient({ endpoints, deadlineMs: 20_000, ...options });
   onTestFinished(() => client.close());
   return client;
+}
+
+export function dialerOf(options?: ConstructorParameters<typeof ConnectDialer>[0]): ConnectDialer {
+  const dialer = new ConnectDialer(options);
+  onTestFinished(() => dialer.close());
+  return dialer;
 }

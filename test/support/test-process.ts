@@ -14,7 +14,7 @@ export interface Finished {
 }
 
 /** `env` is added to this process's environment. The signals of a `detached` process go to its whole process group. */
-interface LaunchOptions extends Pick<SpawnOptions, "cwd" | "env" | "detached" | "timeout"> {
+export interface LaunchOptions extends Pick<SpawnOptions, "cwd" | "env" | "detached" | "timeout"> {
   /** The output is appended to this file instead of being collected. */
   readonly logFile?: string;
   /** Opens the IPC channel on which a node reports that it listens. */

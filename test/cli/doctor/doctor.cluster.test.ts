@@ -25,7 +25,7 @@ import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";
 import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { expectKnownCommands } from "../advice.js";
+import { complaintsOf } from "../advice.js";
 import { runInProcess } from "../recorded-output.js";
 import { at, type Facts, HEALTHY, members, response, silent } from "./responses.js";
 
@@ -36,12 +36,7 @@ const FORKED = create(StateAgreementSchema, { divergedIndex: 7n, quarantined: tr
  * waits for.
  */
 function complaints(asked: readonly NodeResult[]): string[] {
-  return checkCluster(asked).flatMap(({ severity, passes, check, subject, says, advice }) => {
-    if (severity === "ok") return [];
-    expect(advice, says).toBeTruthy();
-    expectKnownCommands(advice ?? "");
-    return [`${passes ? "passing" : severity} ${check} ${subject}: ${says}`];
-  });
+  return complaintsOf(checkCluster(asked));
 }
 
 describe("nodes with addresses", () => {

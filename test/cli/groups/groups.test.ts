@@ -17,7 +17,7 @@ import {
   ProcessState,
   StateAgreementSchema,
 } from "../../../src/gen/service_pb.js";
-import { expectKnownCommands } from "../advice.js";
+import { complaintsOf, expectKnownCommands } from "../advice.js";
 
 const NODES = [1n, 2n, 3n];
 
@@ -71,12 +71,7 @@ function facts({
 
 /** `passing` marks a transient warning that `doctor --wait-ms` waits for. */
 function complaints(given: HostFacts): string[] {
-  return checkGroups(given).flatMap(({ severity, passes, check, subject, says, advice }) => {
-    if (severity === "ok") return [];
-    expect(advice, says).toBeTruthy();
-    expectKnownCommands(advice ?? "");
-    return [`${passes ? "passing" : severity} ${check} ${subject}: ${says}`];
-  });
+  return complaintsOf(checkGroups(given));
 }
 
 const opening = { state: GroupState.OPENING, leaderId: 0n, voters: [] };

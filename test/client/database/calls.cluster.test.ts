@@ -15,10 +15,11 @@ import { SILENT } from "../../../src/raft/runtime/options.js";
 import { unknownGroup } from "../../../src/raft/transport/group-routing.js";
 import { refusalOf, transportTo } from "../../support/calls.js";
 import { failureOf } from "../../support/failure.js";
+import { collect } from "../../support/iteration.js";
 import { addressesFor, startHost } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { collect, connectShop, expose, PATIENT, shop, startShop, startShopNode } from "./shop.js";
+import { connectShop, expose, PATIENT, shop, startShop, startShopNode } from "./shop.js";
 
 type Api = Pick<Replica<typeof shop>, "commands" | "queries">;
 

@@ -17,8 +17,9 @@ import { createToken, tokenLines } from "../../../src/server/services/access/acc
 import { fakeClient, LEADER } from "../../admin/backup/fake-client.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { failureOf } from "../../support/failure.js";
+import { collect } from "../../support/iteration.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { collect, connectShop, PATIENT, type shop, startShop } from "./shop.js";
+import { connectShop, PATIENT, type shop, startShop } from "./shop.js";
 
 const TEA = { item: "tea", count: 1 };
 

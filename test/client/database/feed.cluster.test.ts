@@ -10,10 +10,11 @@ import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";
 import { refusalOf, transportTo } from "../../support/calls.js";
+import { collect } from "../../support/iteration.js";
 import { addressesFor } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { collect, connectShop, PATIENT, type shop, startShop, startShopNode } from "./shop.js";
+import { connectShop, PATIENT, type shop, startShop, startShopNode } from "./shop.js";
 
 const TEA = { item: "tea", count: 1 };
 

@@ -2,14 +2,14 @@
 
 import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished } from "vitest";
+import { expect } from "vitest";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { saveFiles } from "../../e2e/script.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { freePorts } from "../../support/ports.js";
+import { startProcess } from "../../support/processes.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { TestProcess } from "../../support/test-process.js";
 
 export const SECRET = "hunter2";
 
@@ -45,8 +45,7 @@ export async function startManualServer(origin = "", edit = (code: string): stri
       .replace("https://app.example", origin),
   );
   const env = { ADDRESSES: address, ADVERTISE: address, HTTP: http };
-  const server = new TestProcess(process.execPath, ["secure-server.mjs"], { cwd: folder, env });
-  onTestFinished(() => server.kill());
+  const server = startProcess(["secure-server.mjs"], { cwd: folder, env });
   /** Runs the command with the worker's certificate, and with the token of this name if there is one. */
   const run = (token: string | undefined, ...args: string[]) =>
     runInProcess(

@@ -10,9 +10,10 @@ import { clusterTransport } from "../../../src/client.js";
 import { Random } from "../../../src/testing/time/random.js";
 import type { Clock } from "../../../src/util/clock.js";
 import { systemClock } from "../../../src/util/system-clock.js";
+import { collect } from "../../support/iteration.js";
 import { propertyRuns } from "../../support/property.js";
 import { type ProxyFault, startFaultyProxy } from "./faulty-proxy.js";
-import { collect, PATIENT, type shop, startShop } from "./shop.js";
+import { PATIENT, type shop, startShop } from "./shop.js";
 
 const FAULTS: readonly ProxyFault[] = ["buffer", "stall", "reset", "late502", 404, 502, 503];
 const TEA = { item: "tea", count: 1 };

@@ -95,9 +95,3 @@ export function connectShop(endpoints: readonly string[], options: Partial<Clust
   onTestFinished(() => db.close());
   return db;
 }
-
-export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
-  const all: T[] = [];
-  for await (const item of items) all.push(item);
-  return all;
-}

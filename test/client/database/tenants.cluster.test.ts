@@ -11,9 +11,10 @@ import { expose, machine } from "../../../examples/database/tenants.js";
 import { connectDatabase } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { collect } from "../../support/iteration.js";
 import { startCluster } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { collect, PATIENT } from "./shop.js";
+import { PATIENT } from "./shop.js";
 
 const { OLDER_CHECKOUT } = process.env;
 const older: typeof connectDatabase | undefined =

@@ -1,14 +1,13 @@
 // The manual's configuration for workers, with real processes.
 
-import { expect, onTestFinished, test } from "vitest";
-import { TestProcess } from "../../support/test-process.js";
+import { expect, test } from "vitest";
+import { startProcess } from "../../support/processes.js";
 import { startManualServer } from "./manual-setup.js";
 
 test("a worker that is set up by the manual calls its command, and can reach no unlisted row", async () => {
   const withoutWebPages = (code: string): string => code.replace(/^.*\/\/ for web pages.*\n/gm, "");
   const { folder, server, run } = await startManualServer("", withoutWebPages);
-  const worker = new TestProcess(process.execPath, ["worker.mjs"], { cwd: folder });
-  onTestFinished(() => worker.kill());
+  const worker = startProcess(["worker.mjs"], { cwd: folder });
   expect(await worker.finished).toMatchObject({ status: 0, stdout: expect.stringContaining("Ada") });
   for (const action of ["get", "delete"]) {
     expect((await run("worker", "table", action, "passwords", "ada")).notes).toContain("has the role client");

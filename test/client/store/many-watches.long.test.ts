@@ -9,6 +9,7 @@ import { SILENT } from "../../../src/raft/runtime/options.js";
 import { DEFAULT_TRANSPORT_LIMITS, transportLimits } from "../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { clientOf } from "../../support/client.js";
+import { gate } from "../../support/gate.js";
 
 /** Starts a server that responds to a watch once `admit` resolves, and holds it open until the server is closed. */
 async function watchedServer(maxConcurrentStreams: number, admit: () => Promise<void> = async () => {}) {
@@ -79,10 +80,7 @@ test("watches beyond a connection's stream limit open another one, and calls con
 
 test("watches that start together reach a node a few at a time", async () => {
   let waiting = 0;
-  let open: () => void = () => {};
-  const opened = new Promise<void>((resolve) => {
-    open = resolve;
-  });
+  const { open, opened } = gate();
   const { address } = await watchedServer(1_000, () => {
     waiting += 1;
     return opened;

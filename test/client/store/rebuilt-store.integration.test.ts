@@ -5,8 +5,10 @@ import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { WriteIds } from "../../../src/client/write-ids.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { ALL, type Client, firstOf, outcomeOf } from "../../store/kv/memory-service.js";
+import { ALL, type Client } from "../../store/kv/memory-service.js";
 import { startMemoryNode } from "../../store/memory-node.js";
+import { outcomeOf } from "../../support/calls.js";
+import { firstOf } from "../../support/iteration.js";
 
 /** Starts a store. Every call gives the same keys at the same revisions. */
 async function startStore(): Promise<Client> {

@@ -6,6 +6,7 @@ import { newMessage } from "../../../src/raft/core/messages.js";
 import { DataLossDetected } from "../../../src/raft/runtime/errors.js";
 import type { CounterName } from "../../../src/raft/runtime/metrics.js";
 import type { Cancel } from "../../../src/raft/runtime/ports.js";
+import { gate } from "../../support/gate.js";
 import {
   addressOf,
   codeOf,
@@ -16,7 +17,7 @@ import {
   TICK_MS,
 } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { gateOf, holdDisk, holdMachine, resultOf, settledGroup } from "./support.js";
+import { holdDisk, holdMachine, resultOf, settledGroup } from "./support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -292,13 +293,13 @@ test("handOver() transfers leadership and drains calls within its deadline", asy
 test("a pending or running snapshot does not delay stop()", async () => {
   for (const when of ["pending", "running"]) {
     const { group, leader } = await settledGroup();
-    const [open, gate] = gateOf();
-    if (when === "pending") leader.machine.gate = gate;
+    const { open, opened } = gate();
+    if (when === "pending") leader.machine.gate = opened;
     else {
       leader.machine.snapshot = async () => ({
         appliedIndex: leader.machine.appliedIndex,
         write: async (sink) => {
-          await gate;
+          await opened;
           for (;;) await sink(bytesOf("endless"));
         },
         release: () => leader.events.push("released"),

@@ -3,10 +3,11 @@
 import { expect, test, vi } from "vitest";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import type { RaftNode } from "../../../src/raft/runtime/raft-node.js";
+import { gate } from "../../support/gate.js";
 import { ELECTION_MS, Group, TICK_MS } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { gateOf, holdDisk, holdMachine, resultOf, settledGroup } from "./support.js";
+import { holdDisk, holdMachine, resultOf, settledGroup } from "./support.js";
 
 async function durationMs(group: Group, work: Promise<unknown>): Promise<number> {
   const startMs = group.clock.nowMs();
@@ -66,7 +67,7 @@ test("parts are closed in sequence, with 30 seconds each", async () => {
   const group = await Group.led([1n]);
   const { node, log, machine } = group.at(1n);
   await group.clock.settle();
-  const [finish, finished] = gateOf();
+  const { open: finish, opened: finished } = gate();
   log.close = () => finished;
   const stopped = vi.fn();
   void node.stopped.then(stopped);

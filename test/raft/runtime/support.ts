@@ -2,6 +2,7 @@
 
 import type { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { Cancel, Logger } from "../../../src/raft/runtime/ports.js";
+import { gate } from "../../support/gate.js";
 import { errorOf, Group, type Station, type TestOptions, TICK_MS } from "../../support/node-harness.js";
 
 /** Starts three voters, and waits until all follow the leader's log. */
@@ -26,15 +27,6 @@ export function refusalOf(group: Group, call: Promise<unknown>): Promise<RaftNod
   return resultOf(group, errorOf(call));
 }
 
-/** Returns a resolve function and its promise. */
-export function gateOf(): [Cancel, Promise<void>] {
-  let open = () => {};
-  const gate = new Promise<void>((resolve) => {
-    open = resolve;
-  });
-  return [open, gate];
-}
-
 /** Blocks disk writes until the returned function is called. */
 export function holdDisk({ log }: Pick<Station, "log">): Cancel {
   log.held = true;
@@ -46,8 +38,8 @@ export function holdDisk({ log }: Pick<Station, "log">): Cancel {
 
 /** Blocks the state machine until the returned function is called. */
 export function holdMachine({ machine }: Pick<Station, "machine">): Cancel {
-  const [open, gate] = gateOf();
-  machine.gate = gate;
+  const { open, opened } = gate();
+  machine.gate = opened;
   return open;
 }
 

@@ -15,6 +15,7 @@ import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-file
 import { makeFolderDurable } from "../../../src/raft/storage/storage-files.js";
 import { MembershipRewrite } from "../../../src/raft/storage/tools/membership-rewrite.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
+import { gate } from "../../support/gate.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, quiet, writeOf } from "./support.js";
 
@@ -58,10 +59,7 @@ async function holdEach(watch: Watch, prepare: Prepare): Promise<readonly string
     let count = 0;
     let isSettled = false;
     let release = (): void => {};
-    let onHeld = (): void => {};
-    const isHeld = new Promise<void>((resolve) => {
-      onHeld = resolve;
-    });
+    const { open: onHeld, opened: isHeld } = gate();
     const ended = watch(
       async () => {
         await call();

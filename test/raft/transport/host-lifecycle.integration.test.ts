@@ -10,12 +10,13 @@ import {
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
+import { gate } from "../../support/gate.js";
 import { relayTo } from "../../support/relay.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage } from "./support/doubles.js";
 import { startTestHost } from "./support/hosts.js";
 import { startManualPeer } from "./support/manual-peer.js";
 import { LONG_TIMEOUTS } from "./support/pair.js";
-import { expectSoon, gate, stateOf } from "./support/waiting.js";
+import { expectSoon, stateOf } from "./support/waiting.js";
 
 const GRACE_MS = 700;
 const NODE = { id: 1n, clusterId: "test-cluster", incarnation: "i", advertisedAddress: "one:1" };

@@ -1,13 +1,7 @@
 // Tests how a host handles its peers' calls: each group gets its own result, and everything is counted.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import {
-  Code,
-  ConnectError,
-  type ConnectRouter,
-  createClient,
-  createRouterTransport,
-} from "@connectrpc/connect";
+import { Code, type ConnectRouter, createClient, createRouterTransport } from "@connectrpc/connect";
 import { describe, expect, it } from "vitest";
 import { ConfChangeV2Schema, type Message } from "../../../src/gen/eraftpb_pb.js";
 import { PlacementCenterService, WriteResponseSchema } from "../../../src/gen/service_pb.js";
@@ -23,8 +17,9 @@ import { encodeMessages } from "../../../src/raft/transport/wire/envelope.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
+import { codeOf } from "../../support/calls.js";
+import { gate } from "../../support/gate.js";
 import { append, heartbeat, NONE, RecordingLogger, snapshotMessage } from "./support/doubles.js";
-import { gate } from "./support/waiting.js";
 
 const LIMITS = transportLimits({ maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000, maxEnvelopeMessages: 10 });
 /** These calls do not use a socket. */
@@ -34,13 +29,6 @@ const BEAT = heartbeat(1n, 2n);
 
 const clientOf = (routes: (router: ConnectRouter) => void) =>
   createClient(PlacementCenterService, createRouterTransport(routes));
-
-function responseOf(call: Promise<unknown>): Promise<string> {
-  return call.then(
-    () => "accepted",
-    (error: unknown) => Code[ConnectError.from(error).code],
-  );
-}
 
 /** Creates node 2 with groups 0 to 4. */
 function open(options: Partial<HostServiceOptions> = {}) {
@@ -137,7 +125,7 @@ describe("an envelope", () => {
   ])("fails as a whole if it has only group 0 and %s", async (_, messages, code) => {
     const { client, counted } = open();
     const message = encodeMessages(messages);
-    expect(await responseOf(client.sendRaftMessage({ message }, { headers }))).toBe(code);
+    expect(await codeOf(client.sendRaftMessage({ message }, { headers }))).toBe(code);
     expect(counted()?.sendRaftMessage).toEqual({
       calls: 1,
       inFlight: 0,
@@ -150,14 +138,14 @@ describe("an envelope", () => {
   it("is rejected when it exceeds the maximum request size", async () => {
     const { client, groups } = open();
     const message = encodeMessages(new Array<Message>(20).fill(append(1n, 2n, 1n, 950)));
-    expect(await responseOf(client.sendRaftMessage({ message }, { headers }))).toBe("ResourceExhausted");
+    expect(await codeOf(client.sendRaftMessage({ message }, { headers }))).toBe("ResourceExhausted");
     await client.sendRaftMessage({ message: message.slice(0, 2) }, { headers });
     expect(groups[0].inbox.batches).toEqual([2]);
   });
 
   it("fails with NotFound if it has only group 0, which is not open", async () => {
     const { client } = open({ groups: { find: () => undefined } });
-    expect(await responseOf(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers }))).toBe(
+    expect(await codeOf(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers }))).toBe(
       "NotFound",
     );
   });
@@ -187,7 +175,7 @@ describe("a sender", () => {
     ["cc", "PermissionDenied"],
   ])("is rejected by cluster c if its cluster is %j", async (cluster, code) => {
     const call = open().client.sendRaftMessage({}, { headers: { ...headers, "raft-cluster-id": cluster } });
-    expect(await responseOf(call)).toBe(code);
+    expect(await codeOf(call)).toBe(code);
   });
 });
 
@@ -208,7 +196,7 @@ describe("a snapshot", () => {
     const { client, groups, opened, counted } = open();
     groups[1].inbox.admitted = () => false;
     expect(
-      await responseOf(client.installSnapshot(partsOf(groupId, message, new Uint8Array(10)), { headers })),
+      await codeOf(client.installSnapshot(partsOf(groupId, message, new Uint8Array(10)), { headers })),
     ).toBe(code);
     expect([groups.flatMap(({ snapshots }) => snapshots.writes), opened]).toEqual([[], []]);
     expect(counted()?.installSnapshot).toEqual({
@@ -223,7 +211,7 @@ describe("a snapshot", () => {
   it("is accepted and logged even if group 0 rejects its sender", async () => {
     const { client, groups, logger } = open();
     groups[0].inbox.admitted = () => false;
-    await responseOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(4)), { headers }));
+    await codeOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(4)), { headers }));
     await client.installSnapshot(partsOf(2n, WITH_BODY, new Uint8Array(10)), { headers });
     expect(groups.map(({ inbox }) => inbox.batches)).toEqual([[], [], [1], [], []]);
     const fields = { peer: "1", snapshot: "s-1", sizeBytes: 10 };
@@ -255,7 +243,7 @@ describe("a snapshot", () => {
   it("is not counted as accepted when the group's inbox is full", async () => {
     const { client, groups, counted } = open();
     groups[1].inbox.refusal = new RaftNodeError("inboxFull", "full");
-    await responseOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(10)), { headers }));
+    await codeOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(10)), { headers }));
     expect(counted()?.installSnapshot).toEqual({
       calls: 1,
       inFlight: 0,
@@ -269,7 +257,7 @@ describe("a snapshot", () => {
     const { client, groups } = open();
     const data = new Uint8Array(maxRequestBytes(LIMITS) + 1);
     const parts = partsOf(1n, snapshotMessage(1n, 2n, "s-1", data.length), data);
-    expect(await responseOf(client.installSnapshot(parts, { headers }))).toBe("ResourceExhausted");
+    expect(await codeOf(client.installSnapshot(parts, { headers }))).toBe("ResourceExhausted");
     expect(groups[1].snapshots.writes).toEqual([]);
   });
 });
@@ -285,12 +273,12 @@ describe("a call to one group", () => {
   });
 
   it("a command is unimplemented without a handler", async () => {
-    expect(await responseOf(clientWith({}).sendRaftCommand({}, { headers }))).toBe("Unimplemented");
+    expect(await codeOf(clientWith({}).sendRaftCommand({}, { headers }))).toBe("Unimplemented");
   });
 
   it("a command is also verified under the option's old name", async () => {
     const { client } = openAlone({ objection: () => "it has another data folder" });
-    expect(await responseOf(client.sendRaftCommand({}, { headers }))).toBe("PermissionDenied");
+    expect(await codeOf(client.sendRaftCommand({}, { headers }))).toBe("PermissionDenied");
   });
 
   it("a membership change is passed on unchanged, and aborted when the caller cancels", async () => {
@@ -304,7 +292,7 @@ describe("a call to one group", () => {
       },
     });
     const caller = new AbortController();
-    const response = responseOf(client.sendRaftConfChange(change(3), { headers, signal: caller.signal }));
+    const response = codeOf(client.sendRaftConfChange(change(3), { headers, signal: caller.signal }));
     await proposed.opened;
     caller.abort();
     expect(await response).toBe("Canceled");
@@ -312,15 +300,15 @@ describe("a call to one group", () => {
   });
 
   it.each([
-    [LIMITS.maxMessageBytes, "accepted"],
+    [LIMITS.maxMessageBytes, "ok"],
     [maxRequestBytes(LIMITS), "ResourceExhausted"],
   ])("a payload of %i bytes plus framing gets the result: %s", async (bytes, response) => {
     const client = clientWith({
       proposeConfChange: async () => new Uint8Array(),
       takeCommand: async () => create(WriteResponseSchema),
     });
-    expect(await responseOf(client.sendRaftConfChange(change(bytes), { headers }))).toBe(response);
-    expect(await responseOf(client.sendRaftCommand({ command: new Uint8Array(bytes) }, { headers }))).toBe(
+    expect(await codeOf(client.sendRaftConfChange(change(bytes), { headers }))).toBe(response);
+    expect(await codeOf(client.sendRaftCommand({ command: new Uint8Array(bytes) }, { headers }))).toBe(
       response,
     );
   });

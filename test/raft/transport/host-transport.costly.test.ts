@@ -5,11 +5,11 @@ import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import type { GroupId } from "../../../src/raft/core/types.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { gate } from "../../support/gate.js";
 import { portOf } from "../../support/ports.js";
 import { relayTo } from "../../support/relay.js";
 import { append, heartbeat, NONE, snapshotMessage } from "./support/doubles.js";
 import { startTestHost, type TestGroup, type TestHost, type TestHostOptions } from "./support/hosts.js";
-import { gate } from "./support/waiting.js";
 
 const addressesOf = (...named: readonly TestHost[]) => new Map(named.map(({ id, address }) => [id, address]));
 

@@ -3,8 +3,9 @@
 
 import { once } from "node:events";
 import { createInterface, type Interface } from "node:readline";
-import { describe, expect, it, onTestFinished } from "vitest";
-import { TestProcess } from "../../support/test-process.js";
+import { describe, expect, it } from "vitest";
+import { startProcess } from "../../support/processes.js";
+import type { TestProcess } from "../../support/test-process.js";
 import { append } from "./support/doubles.js";
 import { startTestNode, type TestNode } from "./support/pair.js";
 
@@ -16,8 +17,7 @@ interface Peer {
 
 async function startPeer(port = 0): Promise<Peer> {
   const script = new URL("./support/peer-process.mjs", import.meta.url).pathname;
-  const peer = new TestProcess(process.execPath, [script, String(port)]);
-  onTestFinished(() => peer.kill());
+  const peer = startProcess([script, String(port)]);
   const [, bound] = await peer.says(/port (\d+)\n/);
   return { process: peer, lines: createInterface(peer.child.stdout ?? expect.fail()), port: Number(bound) };
 }

@@ -16,6 +16,7 @@ import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { systemClock } from "../../raft/transport/support/doubles.js";
+import { drain } from "../../support/iteration.js";
 import { onLoopback } from "../support/loopback.js";
 import { GATEWAY, openOnHttp2 } from "../support/protocols.js";
 
@@ -87,10 +88,6 @@ async function errorOf(call: Promise<unknown>) {
   return { code: error.code, message: error.rawMessage, details };
 }
 
-async function lastOf(messages: AsyncIterable<unknown>): Promise<void> {
-  for await (const _ of messages);
-}
-
 const GZIP = { sendCompression: compressionGzip, compressMinBytes: 0 };
 const TRANSPORTS: readonly (readonly [string, () => Transport])[] = [
   ["Connect", () => createConnectTransport({ baseUrl, httpVersion: "2" })],
@@ -110,7 +107,7 @@ test.each([
     return [
       ...codes.map((code) => ({ name, code, call: client.get({ key: `${protocol} ${code}` }) })),
       // Streams end in the same way for every code, so one code is enough.
-      { name: `${name}, a stream`, code: Code.NotFound, call: lastOf(watch(`${protocol} ${Code.NotFound}`)) },
+      { name: `${name}, a stream`, code: Code.NotFound, call: drain(watch(`${protocol} ${Code.NotFound}`)) },
     ];
   });
   const shared = codes.map((code) => ({

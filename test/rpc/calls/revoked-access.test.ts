@@ -7,6 +7,7 @@ import { expect, test } from "vitest";
 import { CallService, KvService, PlacementCenterService } from "../../../src/gen/service_pb.js";
 import type { Admission } from "../../../src/rpc/calls/call-guard.js";
 import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
+import { gate } from "../../support/gate.js";
 import { inMemoryNode } from "./in-memory-node.js";
 
 /** The steps of a call, in order. */
@@ -33,10 +34,7 @@ type Kind = keyof typeof KINDS;
 function open(kind: Kind) {
   const { method } = KINDS[kind];
   const steps = STEPS.map(() => {
-    let take = (): void => undefined;
-    const taken = new Promise<void>((resolve) => {
-      take = resolve;
-    });
+    const { open: take, opened: taken } = gate();
     return { take, taken };
   });
   const listeners = new Set<Parameters<Admission["onWithdrawn"]>[0]>();

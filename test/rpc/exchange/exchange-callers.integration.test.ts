@@ -9,7 +9,7 @@ import type { ExchangeRequest } from "../../../src/rpc/exchange/awaited-response
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
 import type { CallStreamOptions } from "../../../src/rpc/exchange/unary-fallback.js";
 import { systemClock } from "../../raft/transport/support/doubles.js";
-import { gate } from "../../raft/transport/support/waiting.js";
+import { gate } from "../../support/gate.js";
 import { exchangeOn, onLoopback, sessionTo } from "../support/loopback.js";
 import { get as getOver } from "./exchange-pair.js";
 

@@ -14,6 +14,7 @@ import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { FRAME_PREFIX_BYTES, FrameReader, framed } from "../../../src/rpc/wire/message-frames.js";
 import { systemClock } from "../../raft/transport/support/doubles.js";
+import { dialerOf } from "../../support/client.js";
 import { exchangeOn, sessionTo } from "../support/loopback.js";
 
 /** Too large to be batched, but small enough to be buffered for a peer that does not read. */
@@ -228,8 +229,7 @@ function heldDeadline(): { readonly clock: Clock; readonly passDeadline: () => v
 
 test.each(ENDINGS)("every call gets the correct outcome when $how", async ({ end, ...expected }) => {
   const { clock, passDeadline } = heldDeadline();
-  const dialer = new ConnectDialer({ clock, limits: { closeGraceMs: 60_000 } });
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf({ clock, limits: { closeGraceMs: 60_000 } });
   let begin = (_: Pick<Fixture, "stream" | "respond">): void => undefined;
   const started = new Promise<Pick<Fixture, "stream" | "respond">>((resolve) => {
     begin = resolve;
@@ -287,8 +287,7 @@ test("a write that times out while connecting is not applied", async () => {
 
 test("a write that times out under backpressure is not applied", async () => {
   const { clock, passDeadline } = heldDeadline();
-  const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf({ clock, limits: DEADLINE_ONLY });
   const opened = new EventEmitter();
   const address = await peer((stream) => void opened.emit("stream", stream.pause()));
   void write(dialer, address, MANY_BYTES);
@@ -301,8 +300,7 @@ test("a write that times out under backpressure is not applied", async () => {
 
 test("a timed-out write to a peer without exchanges has an unknown outcome", async () => {
   const { clock, passDeadline } = heldDeadline();
-  const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf({ clock, limits: DEADLINE_ONLY });
   const calls = new EventEmitter();
   const address = await peer(refuseExchange, (stream) => {
     if (!calls.emit("call")) respondSingly(stream, 0);
@@ -319,8 +317,7 @@ test.each<[string, number, readonly Outcome[]]>([
   // Otherwise the peer would not have read past the first message.
   ["the first of several oversized messages", SOME_BYTES, ["refused", "notApplied", "notApplied"]],
 ])("only %s is reported as refused", async (_, secondBytes, expected) => {
-  const dialer = new ConnectDialer();
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf();
   let calls = 0;
   // Earlier versions end the stream at once, without waiting for calls in flight.
   const address = await peer((stream) => {
@@ -336,8 +333,7 @@ test.each<[string, number, readonly Outcome[]]>([
 });
 
 test("a write with an oversized response has an unknown outcome", async () => {
-  const dialer = new ConnectDialer({ limits: { maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 } });
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf({ limits: { maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 } });
   const address = await peer(refuseExchange, (stream) => respondSingly(stream, 100_000));
   expect(await write(dialer, address, 1)).toBe("unknown");
 });

@@ -14,6 +14,7 @@ import { ReceiveWindow } from "../../../src/rpc/http2/receive-window.js";
 import { ServerStream, type StreamConnection } from "../../../src/rpc/http2/server-stream.js";
 import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
+import { gate } from "../../support/gate.js";
 import { connectionMemory } from "../support/memory.js";
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }));
@@ -34,10 +35,7 @@ function callOf(id: number, key: string): Buffer {
 function open() {
   const shutdown = new AbortController();
   const started: string[] = [];
-  let finishSlowCall = (): void => undefined;
-  const slow = new Promise<void>((resolve) => {
-    finishSlowCall = resolve;
-  });
+  const { open: finishSlowCall, opened: slow } = gate();
   const responded: number[] = [];
   const ends: (Code | undefined)[] = [];
   const reader = new FrameReader(1_000_000);

@@ -12,8 +12,8 @@ import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { MAX_SHARED_BYTES } from "../../../src/rpc/exchange/exchange-codec.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
 import { systemClock } from "../../raft/transport/support/doubles.js";
-import { gate } from "../../raft/transport/support/waiting.js";
 import { failureOf } from "../../support/failure.js";
+import { gate } from "../../support/gate.js";
 import { exchangeOn } from "../support/loopback.js";
 import { GET, get, pair } from "./exchange-pair.js";
 

@@ -23,6 +23,7 @@ import { classifyFailure, TransportError } from "../../../src/rpc/transport-erro
 import { framed } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { systemClock } from "../../raft/transport/support/doubles.js";
+import { failureOf } from "../../support/failure.js";
 import { HeldPeer } from "../support/held-peer.js";
 
 type Responder = (stream: ServerHttp2Stream, body: Buffer) => void;
@@ -139,12 +140,6 @@ async function peer(responders: Partial<Peer["responders"]>): Promise<Peer> {
   return self;
 }
 
-const failure = (call: Promise<unknown>): Promise<unknown> =>
-  call.then(
-    () => expect.unreachable("the call succeeded"),
-    (error: unknown) => error,
-  );
-
 test.each([
   ["404", status(404)],
   ["405", status(405)],
@@ -168,10 +163,10 @@ test.each([
   ["503", status(503)],
 ])("%s on an exchange leaves its calls in doubt, and later calls are sent singly", async (_, exchange) => {
   const { call, asked, wait } = await peer({ exchange, grpc: byGrpc });
-  expect(classifyFailure(await failure(call("a")))).toBe("reset");
+  expect(classifyFailure(await failureOf(call("a")))).toBe("reset");
   expect(await call("b")).toBe("b");
   wait(6_000);
-  await failure(call("c"));
+  await failureOf(call("c"));
   // The retry interval grows.
   wait(6_000);
   expect(await call("d")).toBe("d");
@@ -180,22 +175,22 @@ test.each([
 
 test("reports a peer that supports neither protocol", async () => {
   const { call } = await peer({});
-  expect(await failure(call("a"))).toMatchObject({ message: expect.stringContaining("HTTP 415") });
+  expect(await failureOf(call("a"))).toMatchObject({ message: expect.stringContaining("HTTP 415") });
 });
 
 test("errors keep their code and message", async () => {
   const refusal = { "content-type": "application/grpc", "grpc-status": "9", "grpc-message": "not%20me" };
   const { call, responders } = await peer({ grpc: status(200, refusal) });
-  expect(await failure(call("a"))).toMatchObject({ code: Code.FailedPrecondition, rawMessage: "not me" });
+  expect(await failureOf(call("a"))).toMatchObject({ code: Code.FailedPrecondition, rawMessage: "not me" });
   responders.grpc = status(503);
-  expect(await failure(call("c"))).toMatchObject({ code: Code.Unavailable });
+  expect(await failureOf(call("c"))).toMatchObject({ code: Code.Unavailable });
   const { call: callConnect } = await peer({
     connect: (stream) => {
       stream.respond({ ":status": 412, "content-type": "application/json" });
       stream.end('{"code":"failed_precondition","message":"nor me"}');
     },
   });
-  expect(await failure(callConnect("a"))).toMatchObject({
+  expect(await failureOf(callConnect("a"))).toMatchObject({
     code: Code.FailedPrecondition,
     rawMessage: "nor me",
   });
@@ -214,7 +209,7 @@ test.each([
       stream.write(sent, () => stream.session?.destroy());
     };
     Object.assign(served, { grpc: breakOff, connect: breakOff });
-    expect(await failure(call("b"))).toBeInstanceOf(TransportError);
+    expect(await failureOf(call("b"))).toBeInstanceOf(TransportError);
   }
 });
 
@@ -228,7 +223,7 @@ test("an oversized response is not read to the end", async () => {
     stream.respond({ ":status": 200, "content-type": GRPC });
     stream.write(Buffer.concat([Buffer.from([0, 0, 0, 8, 0]), Buffer.alloc(2_048)]));
   };
-  expect(classifyFailure(await failure(call("b")))).toBe("tooLarge");
+  expect(classifyFailure(await failureOf(call("b")))).toBe("tooLarge");
   await expect.poll(() => streams.map(({ closed }) => closed), { interval: 1 }).toEqual([true]);
 });
 
@@ -252,7 +247,7 @@ test.each([
         streams.push(stream);
         if (streams.length === opened) controller.abort(new Error("enough"));
       };
-      expect(await failure(self.call("a", 20_000, controller.signal))).toMatchObject({ message: "enough" });
+      expect(await failureOf(self.call("a", 20_000, controller.signal))).toMatchObject({ message: "enough" });
       expect(await self.call("b")).toBe("b");
       expect(done).toEqual(["b"]);
       // A request that ends without a body could be taken for a complete one.
@@ -300,11 +295,11 @@ test("a cancelled or timed-out call closes its stream at the peer", async () => 
   };
   const controller = new AbortController();
   const started = once(calls, "begun");
-  const given = failure(call("b", 20_000, controller.signal));
+  const given = failureOf(call("b", 20_000, controller.signal));
   await started;
   controller.abort(new Error("enough"));
   expect(await given).toMatchObject({ message: "enough" });
-  expect(classifyFailure(await failure(call("c", 20)))).toBe("deadline");
+  expect(classifyFailure(await failureOf(call("c", 20)))).toBe("deadline");
   for (const stream of streams) if (!stream.closed) await once(stream, "close");
 });
 

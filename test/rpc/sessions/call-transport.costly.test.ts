@@ -6,17 +6,16 @@ import type { AddressInfo } from "node:net";
 import { Code, createClient, createContextValues } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { NEEDS_RESPONSE_HEADERS } from "../../../src/rpc/dialing/peer-dialer.js";
+import { dialerOf } from "../../support/client.js";
 import { onLoopback } from "../support/loopback.js";
 
 const OWN_STREAM = { contextValues: createContextValues().set(NEEDS_RESPONSE_HEADERS, true) };
 
 function dial(port: number) {
   // Both ends share this process, so a stall of the machine must not count as a frozen peer.
-  const dialer = new ConnectDialer({ limits: { pingTimeoutMs: 60_000, closeGraceMs: 50 } });
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf({ limits: { pingTimeoutMs: 60_000, closeGraceMs: 50 } });
   return { dialer, client: createClient(KvService, dialer.dial(`127.0.0.1:${port}`)) };
 }
 

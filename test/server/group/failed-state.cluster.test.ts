@@ -3,7 +3,7 @@
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { Code, createClient } from "@connectrpc/connect";
-import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
+import { afterEach, describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import {
@@ -15,7 +15,6 @@ import {
   table,
 } from "../../../src/index.js";
 import { LmdbRecordStore } from "../../../src/machine/state/lmdb-record-store.js";
-import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports.js";
 import { WrittenFile } from "../../../src/raft/storage/lmdb/written-file.js";
 import { damagedRecord } from "../../../src/raft/storage/storage-fault.js";
@@ -25,6 +24,7 @@ import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { startStore } from "../../store/cluster.js";
+import { dialerOf } from "../../support/client.js";
 import { failEachFileOperation } from "../../support/failing-files.js";
 import { ANY_PORT, addressesFor, startHost, startNode } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -282,8 +282,7 @@ test.each([
 test("a backup through etcd's API that meets a damaged row fails with a code that clients do not retry", async () => {
   const subject = await startCenter();
   await damageRow(subject);
-  const dialer = new ConnectDialer({});
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf();
   const parts = createClient(Maintenance, dialer.dial(subject.address)).snapshot({});
   await expect(parts[Symbol.asyncIterator]().next()).rejects.toMatchObject({ code: Code.DataLoss });
   await expectStopped(subject, "checksum");

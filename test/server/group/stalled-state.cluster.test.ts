@@ -10,6 +10,7 @@ import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { collectGarbage } from "../../support/garbage.js";
+import { gate } from "../../support/gate.js";
 import { addressesFor, startHost, startNode, type TestAddress } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
@@ -74,10 +75,7 @@ const startStore: Start = async (self, members, dataDir) => {
 
 /** Holds LMDB's writer for the state files in a folder, and lets those writes stall early. Returns the function that ends the hang. */
 function hangStates(folder: string): () => void {
-  let release = (): void => {};
-  const released = new Promise<void>((resolve) => {
-    release = resolve;
-  });
+  const { open: release, opened: released } = gate();
   const { commit } = StateEnvironment.prototype;
   const spy = vi.spyOn(StateEnvironment.prototype, "commit").mockImplementation(function (
     this: StateEnvironment,

@@ -10,7 +10,7 @@ import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machi
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import type { RaftHost } from "../../../src/server/host/raft-host.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { gateOf } from "../../raft/runtime/support.js";
+import { gate } from "../../support/gate.js";
 import { addressesFor, startHost, type TestAddress } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
@@ -126,9 +126,9 @@ test("doctor and the metrics report a state machine that hangs", async () => {
   const [address] = members;
   if (address === undefined) throw new Error("an address is needed");
   const machine = new MemoryStateMachine(new Text());
-  const [release, gate] = gateOf();
+  const { open: release, opened } = gate();
   const snapshot = machine.snapshot.bind(machine);
-  machine.snapshot = () => gate.then(snapshot);
+  machine.snapshot = () => opened.then(snapshot);
   const options = { stateMachine: () => machine, nodeLimits: { hangTimeoutMs: 200 } };
   const host = await start(address, temporaryFolder(), options);
   const group = await host.createGroup({ id: 1, members });

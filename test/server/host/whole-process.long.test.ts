@@ -7,6 +7,7 @@ import { expect, test } from "vitest";
 import { runHostOperation } from "../../../src/admin/hosts/executor.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { damaged } from "../../raft/storage/stored-records.js";
+import { gate } from "../../support/gate.js";
 import { addressesFor, type TestAddress } from "../../support/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import {
@@ -147,10 +148,7 @@ test("an added process is remembered, relieves a crowded zone, and can be draine
 test("doctor reports an interrupted operation, and a rerun completes it", async () => {
   const { first, third, spare, run, repeat } = await cluster();
   const options = { endpoints: [first.at.address], parallel: 1 };
-  let open = (): void => {};
-  const opened = new Promise<void>((resolve) => {
-    open = resolve;
-  });
+  const { open, opened } = gate();
   const fresh = await start({ id: 4n, address: spare }, undefined, () => ({
     ...FAST,
     stateMachine: () => opened.then(() => new TextStateMachine()),

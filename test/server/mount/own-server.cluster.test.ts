@@ -10,9 +10,9 @@ import { PlacementCenterService, RaftMetricsService, translateErrors } from "../
 import { type EmbedOptions, forwardToLeader, type RaftGroup } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { gateOf } from "../../raft/runtime/support.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { errorOf, PROTOCOLS, refusalOf, transportTo } from "../../support/calls.js";
+import { gate } from "../../support/gate.js";
 import {
   addressesFor,
   leaderOf,
@@ -176,11 +176,11 @@ test("the server's own services forward to the leader and keep interceptor error
 test("many calls in flight cause no warning of a listener leak", async () => {
   const CALLS = 20;
   let arrived = 0;
-  const [open, gate] = gateOf();
+  const { open, opened } = gate();
   const create = async () => {
     arrived += 1;
     if (arrived === CALLS) open();
-    return gate.then(() => ({}));
+    return opened.then(() => ({}));
   };
   const { at, replica } = await single({ routes: () => (router) => router.service(Topics, { create }) });
   await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(at.address)));

@@ -8,7 +8,6 @@ import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import {
   adminRoutes,
-  ConnectDialer,
   healthRoutes,
   LeaderCalls,
   metricsRoutes,
@@ -23,13 +22,13 @@ import { Health, HealthCheckResponse_ServingStatus } from "../../../src/gen/grpc
 import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import { clientRoutes, leaderOnly } from "../../../src/index.js";
 import { PROTOCOLS, transportTo } from "../../support/calls.js";
+import { dialerOf } from "../../support/client.js";
 import { startGroup } from "../../support/nodes.js";
 
 test.each(PROTOCOLS)("every service responds on an embedder's own router over %s", async (protocol) => {
   const { leader, members } = await startGroup(1);
   const { node, stateMachine } = leader;
-  const dialer = new ConnectDialer();
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf();
   const calls = new LeaderCalls({ node, dialer, clock: systemClock });
   const readiness = new Readiness({ node, probeDisk: async () => {} });
   const machine = {

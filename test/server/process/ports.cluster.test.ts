@@ -5,12 +5,13 @@ import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { connect } from "node:http2";
 import { join } from "node:path";
-import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, test } from "vitest";
 import { PlacementCenterService, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { codeOf } from "../../support/calls.js";
 import { ANY_PORT, startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
@@ -25,13 +26,6 @@ async function pageOf(baseUrl: string, version: Version, path: string, headers: 
   const [responseHeaders] = await once(stream, "response");
   session.destroy();
   return Number(responseHeaders[":status"]);
-}
-
-async function codeOf(call: Promise<unknown>): Promise<string> {
-  return call.then(
-    () => "served",
-    (error: unknown) => Code[ConnectError.from(error).code] ?? "unknown",
-  );
 }
 
 test("each port serves only its intended callers and routes", async () => {
@@ -73,7 +67,7 @@ test("each port serves only its intended callers and routes", async () => {
     };
   };
   const common = {
-    group: "served",
+    group: "ok",
     otherGroup: "NotFound",
     nobody: "Unauthenticated",
     tooLarge: "ResourceExhausted",

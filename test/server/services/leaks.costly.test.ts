@@ -11,12 +11,11 @@ import {
   type Interceptor,
   type Transport,
 } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { Health } from "../../../src/gen/grpc/health/v1/health_pb.js";
 import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as Alpha } from "../../../src/gen/grpc/reflection/v1alpha/reflection_pb.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { healthRoutes } from "../../../src/server/services/monitoring/health-service.js";
@@ -25,7 +24,9 @@ import { Readiness } from "../../../src/server/services/monitoring/readiness.js"
 import { reflectionRoutes } from "../../../src/server/services/reflection-service.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { serve } from "../../support/calls.js";
+import { dialerOf } from "../../support/client.js";
 import { kept } from "../../support/garbage.js";
+import { gate } from "../../support/gate.js";
 import { nodeStatus } from "../../support/node-status.js";
 import { contextOf, FAKE_DIALER, FakeNode } from "./fakes.js";
 
@@ -168,10 +169,7 @@ test("a reflection stream does not retain its requests", async () => {
     ServerReflection,
     createRouterTransport(routes, { router: { interceptors: [record] } }),
   );
-  let end = () => {};
-  const ended = new Promise<void>((resolve) => {
-    end = resolve;
-  });
+  const { open: end, opened: ended } = gate();
   async function* requests() {
     for (let nth = 0; nth < 20; nth += 1) {
       yield { messageRequest: { case: "listServices" as const, value: "" } };
@@ -233,8 +231,7 @@ const LIMITED: Readonly<Record<string, (calls: LeaderCalls, clock: ManualClock) 
 
 async function openPort(routes: (router: ConnectRouter) => void): Promise<Transport> {
   const { address } = await serve(routes);
-  const dialer = new ConnectDialer();
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf();
   return dialer.dial(address);
 }
 

@@ -26,6 +26,7 @@ import { ServerReflection as ServerReflectionAlpha } from "../../../src/gen/grpc
 import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
 import { errorOf, PROTOCOLS, type Protocol, transportTo } from "../../support/calls.js";
+import { gate } from "../../support/gate.js";
 import { startGroup } from "../../support/nodes.js";
 import type { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -229,10 +230,7 @@ describe("server reflection", () => {
 
 test("a reflection stream without further requests ends when the node stops", async () => {
   const { leader } = await startGroup(1);
-  let release: () => void = () => {};
-  const never = new Promise<void>((resolve) => {
-    release = resolve;
-  });
+  const { open: release, opened: never } = gate();
   onTestFinished(() => release());
   const client = createClient(ServerReflection, transportTo(leader, "gRPC"));
   const requests = async function* () {

@@ -8,7 +8,6 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { Etcd3 } from "etcd3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { restoreBackup } from "../../../src/admin/backup/backups.js";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Auth, KV, Maintenance, Watch, WatchRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
@@ -24,6 +23,8 @@ import { KvWriter } from "../../../src/store/kv/kv-writer.js";
 import { Logins } from "../../../src/store/users/logins.js";
 import { Passwords } from "../../../src/store/users/passwords.js";
 import { storeUsers } from "../../../src/store/users/store-users.js";
+import { clientOf } from "../../support/client.js";
+import { gate } from "../../support/gate.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
@@ -131,8 +132,7 @@ test("role permissions apply to etcd and native clients on any node", async () =
   expect((await app.auth.userGet({ name: "app" })).roles).toEqual(["apps"]);
   expect((await app.auth.roleGet({ role: "apps" })).perm).toHaveLength(3);
 
-  const ours = new PlacementClient({ endpoints: cluster.endpoints, token: app.token });
-  onTestFinished(() => ours.close());
+  const ours = clientOf(cluster.endpoints, { token: app.token });
   expect((await ours.get("app/a"))?.version).toBe(1n);
   await expect(ours.get("other")).rejects.toMatchObject({ reason: "permissionDenied" });
   await expect(ours.compact(cluster.address(1n))).rejects.toMatchObject({ reason: "permissionDenied" });
@@ -157,8 +157,7 @@ test("missing or wrong credentials are rejected once authentication is enabled",
     rawMessage: "etcdserver: invalid auth token",
     code: Code.Unauthenticated,
   });
-  const ours = new PlacementClient({ endpoints: cluster.endpoints });
-  onTestFinished(() => ours.close());
+  const ours = clientOf(cluster.endpoints);
   await expect(ours.get("other")).rejects.toMatchObject({ reason: "unauthenticated" });
   for (const [name, password] of [
     ["app", "for root"],
@@ -549,10 +548,7 @@ test("a lagging node admits a user that it has not applied yet, in every API", a
   const root = await login("root", await cluster.leader());
   const { node, store } = await cluster.follower();
   const apply = store.apply.bind(store);
-  let catchUp = (): void => {};
-  const caughtUp = new Promise<void>((resolve) => {
-    catchUp = resolve;
-  });
+  const { open: catchUp, opened: caughtUp } = gate();
   onTestFinished(() => catchUp());
   vi.spyOn(store, "apply").mockImplementation(async (commands, index) => {
     await caughtUp;
@@ -563,8 +559,7 @@ test("a lagging node admits a user that it has not applied yet, in every API", a
   const { token } = await login("late", await cluster.leader());
   let requests = 0;
   const late = clientsOf(cluster.address(node.id), token);
-  const ours = new PlacementClient({ endpoints: cluster.address(node.id), token });
-  onTestFinished(() => ours.close());
+  const ours = clientOf(cluster.address(node.id), { token });
   const calls = [
     late.kv.range({ key: bytes("app/a") }),
     ours.get("app/a", { deadlineMs: 20_000 }),

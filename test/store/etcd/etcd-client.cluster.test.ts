@@ -5,9 +5,9 @@ import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { Etcd3, type IOptions } from "etcd3";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import { KV, Watch, type WatchRequest, WatchRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { clientOf } from "../../support/client.js";
 import { freePorts } from "../../support/ports.js";
 import { TestCluster } from "../cluster.js";
 import { sharedCluster } from "../shared-cluster.js";
@@ -24,8 +24,7 @@ function etcd3Of(cluster: TestCluster, options: Partial<IOptions> = {}): Etcd3 {
 test("put, range, txn and delete work as in etcd, and native clients see the same keys", async () => {
   const cluster = await emptyCluster();
   const etcd = etcd3Of(cluster);
-  const own = new PlacementClient({ endpoints: cluster.endpoints });
-  onTestFinished(() => own.close());
+  const own = clientOf(cluster.endpoints);
   for (const key of ["app/a", "app/b", "other"]) await etcd.put(key).value(key.toUpperCase());
   expect(await etcd.get("app/a").string()).toBe("APP/A");
   expect(await etcd.get("nothing").string()).toBeNull();
@@ -94,8 +93,7 @@ test("a range delete removes more keys than fit in one revision", async () => {
 test("a watch delivers every change from a revision on, from either API", async () => {
   const cluster = await emptyCluster();
   const etcd = etcd3Of(cluster);
-  const own = new PlacementClient({ endpoints: cluster.endpoints });
-  onTestFinished(() => own.close());
+  const own = clientOf(cluster.endpoints);
   const { header } = await etcd.put("w/1").value("first");
   await own.set("w/2", "second");
   await own.delete("w/1");

@@ -4,8 +4,8 @@
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import { KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
+import { clientOf } from "../../support/client.js";
 import { TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
 
@@ -49,8 +49,7 @@ test("no node serves a compacted revision, even after a restart", async () => {
   await cluster.startNode(follower);
   expect(await readings(follower)).toEqual([COMPACTED, "ok"]);
 
-  const own = new PlacementClient({ endpoints: [cluster.address(follower)] });
-  onTestFinished(() => own.close());
+  const own = clientOf([cluster.address(follower)]);
   const watch = own.watch({ key: "a" }, { fromRevision: 3n })[Symbol.asyncIterator]();
   await expect(watch.next()).rejects.toMatchObject({ reason: "compacted" });
 });

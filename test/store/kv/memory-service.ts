@@ -4,7 +4,6 @@ import { EventEmitter } from "node:events";
 import { createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { expect } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { ProposeOptions } from "../../../src/raft/runtime/requests/proposals.js";
 import type { ReadIndexOptions } from "../../../src/raft/runtime/requests/reads.js";
@@ -93,18 +92,3 @@ export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Tr
 }
 
 export type Client = ReturnType<typeof startService>["client"];
-
-/** Returns `ok`, or the reason of the error. */
-export async function outcomeOf(call: PromiseLike<unknown>): Promise<string> {
-  try {
-    await call;
-    return "ok";
-  } catch (error) {
-    return errorDetail(error)?.reason ?? String(error);
-  }
-}
-
-export async function firstOf<T>(items: AsyncIterable<T>): Promise<T | undefined> {
-  for await (const item of items) return item;
-  return undefined;
-}

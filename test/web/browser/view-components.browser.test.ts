@@ -6,11 +6,12 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { build, transform } from "esbuild";
 import type { Page, Request } from "playwright-core";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { compileScript, parse } from "vue/compiler-sfc";
 import { freePorts } from "../../support/ports.js";
+import { startProcess } from "../../support/processes.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
-import { TestProcess } from "../../support/test-process.js";
+import type { TestProcess } from "../../support/test-process.js";
 import { userProject } from "../../support/user-project.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { serveEmptyPage } from "./support/empty-page.js";
@@ -66,9 +67,7 @@ async function startNode(folder: string, options: object): Promise<TestProcess> 
     `...${JSON.stringify(options)}, expose:`,
   );
   const { code } = await transform(server, { loader: "ts" });
-  const node = new TestProcess(process.execPath, ["--input-type=module", "--eval", code], { cwd: folder });
-  onTestFinished(() => node.kill());
-  return node;
+  return startProcess(["--input-type=module", "--eval", code], { cwd: folder });
 }
 
 async function bundle(folder: string, platform: "node" | "browser", props: Props): Promise<string> {

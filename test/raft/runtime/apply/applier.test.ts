@@ -14,10 +14,10 @@ import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { delay } from "../../../../src/util/delay.js";
 import { BusyClock } from "../../../support/busy-clock.js";
 import { change } from "../../../support/conf-changes.js";
+import { gate } from "../../../support/gate.js";
 import { bootstrapMembership } from "../../../support/node-harness.js";
 import { MemoryLog } from "../../../support/node-log.js";
 import { bytesOf, NotebookMachine, textOf } from "../../../support/node-machine.js";
-import { gateOf } from "../support.js";
 
 const command = (index: bigint) => newNormalEntry(2n, index, bytesOf(`c${index}`));
 const snapshotAt = (index: bigint) => newSnapshot(index, 2n, newConfState({ voters: [1n] }));
@@ -31,10 +31,10 @@ function confChange(index: bigint, text = "l2"): Entry {
 function applierOf(held?: string, given: Partial<ApplierParts> = {}, clock = new ManualClock()) {
   const metrics = new NodeMetrics();
   const steps: string[] = [];
-  const [release, gate] = gateOf();
+  const { open: release, opened } = gate();
   const step = async (name: string) => {
     steps.push(name);
-    if (name === held) await gate;
+    if (name === held) await opened;
   };
   const node = new RawNode(
     { id: 1n, randomInt: (min) => min },
@@ -248,7 +248,7 @@ describe("snapshot restore", () => {
   });
 
   test("restores the newer snapshot if it removes the body that is being opened", async () => {
-    const [remove, removed] = gateOf();
+    const { open: remove, opened: removed } = gate();
     const { applier, clock, steps, body, node } = applierOf(undefined, {
       openBody: async ({ metadata }): Promise<SnapshotReader> =>
         metadata?.index === 10n ? body : removed.then(() => Promise.reject(new Error("it is gone"))),

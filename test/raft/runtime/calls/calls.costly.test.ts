@@ -12,6 +12,7 @@ import { SILENT_LEARNER_TIMEOUTS } from "../../../../src/raft/runtime/sleep/agre
 import type { CallEnding } from "../../../../src/util/call-ending.js";
 import { delay } from "../../../../src/util/delay.js";
 import { kept } from "../../../support/garbage.js";
+import { gate } from "../../../support/gate.js";
 import {
   addressOf,
   codeOf,
@@ -22,7 +23,7 @@ import {
 } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
 import { bytesOf } from "../../../support/node-machine.js";
-import { gateOf, holdDisk, resultOf } from "../support.js";
+import { holdDisk, resultOf } from "../support.js";
 
 const VOTERS = [1n, 2n, 3n];
 /** Members that do not run, so that there are nodes to add, promote and remove. */
@@ -67,8 +68,8 @@ const noLeader: Obstacle = async ({ group, follower }) => {
 
 const noState: Obstacle = async ({ leader: { machine } }) => {
   const snapshot = machine.snapshot.bind(machine);
-  const [open, gate] = gateOf();
-  machine.snapshot = () => gate.then(snapshot);
+  const { open, opened } = gate();
+  machine.snapshot = () => opened.then(snapshot);
   return () => open();
 };
 

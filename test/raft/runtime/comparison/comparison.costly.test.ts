@@ -8,6 +8,7 @@ import type { StateContents } from "../../../../src/raft/runtime/ports.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { readComparisonSignal } from "../../../../src/raft/runtime/signals.js";
 import type { Divergence } from "../../../../src/raft/runtime/status/status.js";
+import { gate } from "../../../support/gate.js";
 
 import {
   bootstrapMembership,
@@ -18,7 +19,6 @@ import {
 } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
 import { bytesOf, type NotebookMachine } from "../../../support/node-machine.js";
-import { gateOf } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 const INTERVAL_MS = 5_000;
@@ -78,8 +78,8 @@ test("members compare their states soon after they start, and add nothing to the
 
 test("members agree at one index although commands keep coming and one applies late", async () => {
   const { group, leader, follower } = await start();
-  const [open, gate] = gateOf();
-  group.at(follower).machine.gate = gate;
+  const { open, opened } = gate();
+  group.at(follower).machine.gate = opened;
   const write = (): Promise<unknown> => group.node(leader).propose(bytesOf("more"));
   await run(group, Promise.all([write(), write()]));
   const compared = group.node(leader).compareStates();
@@ -117,10 +117,10 @@ test.each(["stored", "applied"])(
     await group.clock.advance(2 * SOON_MS);
     const rounds = (): number => group.node(leader).metrics.counters.comparisons;
     const before = rounds();
-    const [open, gate] = gateOf();
+    const { open, opened } = gate();
     group.network.filter = ({ msgType }) => step === "applied" || msgType !== MessageType.MsgAppend;
     const { node, machine } = await group.restart(crashed, { contents });
-    machine.gate = gate;
+    machine.gate = opened;
     await group.clock.advance(3 * ELECTION_MS);
     expect(rounds()).toBe(before);
     group.network.heal();
@@ -247,7 +247,8 @@ test.each(["before", "during"])(
     const { group, follower } = await start();
     const { node, snapshots } = group.at(follower);
     damageInPlace(group, follower);
-    const [[create, creation], [install, installation]] = [gateOf(), gateOf()];
+    const { open: create, opened: creation } = gate();
+    const { open: install, opened: installation } = gate();
     const takeSnapshot = async (): Promise<void> => {
       snapshots.gate = creation;
       node.takeSnapshot().catch(() => {});
@@ -333,11 +334,11 @@ test.each<[string, TestOptions]>([
 });
 
 test("a member whose scan is slow is judged when it ends, and applies commands meanwhile", async () => {
-  const [open, gate] = gateOf();
+  const { open, opened } = gate();
   let slow: NotebookMachine | undefined;
   const pinned = (machine: NotebookMachine): StateContents => {
     const { records } = contents(machine);
-    return { records: machine === slow ? gate.then(() => records) : records, release: () => {} };
+    return { records: machine === slow ? opened.then(() => records) : records, release: () => {} };
   };
   const { group, leader, follower } = await start(() => ({ contents: pinned }));
   slow = group.at(follower).machine;

@@ -4,9 +4,10 @@
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import type { Cancel } from "../../../../src/raft/runtime/ports.js";
+import { gate } from "../../../support/gate.js";
 import { codeOf, ELECTION_MS, type Group, type Station, TICK_MS } from "../../../support/node-harness.js";
 import { bytesOf, NotebookMachine } from "../../../support/node-machine.js";
-import { gateOf, holdMachine, settledGroup } from "../support.js";
+import { holdMachine, settledGroup } from "../support.js";
 
 const HANG_MS = 1_000;
 const OPTIONS = { limits: { hangTimeoutMs: HANG_MS }, compaction: { afterEntries: 4, keepEntries: 1 } };
@@ -21,12 +22,12 @@ function hangApply(station: Station): Cancel {
 
 function hangSnapshot(step: "pin" | "write"): (station: Station) => Cancel {
   return ({ machine, node }) => {
-    const [release, gate] = gateOf();
+    const { open: release, opened } = gate();
     const snapshot = machine.snapshot.bind(machine);
     machine.snapshot = async () => {
-      if (step === "pin") await gate;
+      if (step === "pin") await opened;
       const pinned = await snapshot();
-      return { ...pinned, write: (sink) => gate.then(() => pinned.write(sink)) };
+      return { ...pinned, write: (sink) => opened.then(() => pinned.write(sink)) };
     };
     node.takeSnapshot().catch(ignore);
     return release;
@@ -113,8 +114,8 @@ test.each(["leader", "follower"] as const)(
   async (role) => {
     const { group, ...stations } = await settledGroup(OPTIONS);
     await writeSome(group, stations.leader);
-    const [deliver, gate] = gateOf();
-    stations[role].snapshots.gate = gate;
+    const { open: deliver, opened } = gate();
+    stations[role].snapshots.gate = opened;
     const lost = await loseState(group, stations[role]);
     const leader = await group.elect();
     await group.propose(leader.id, "meanwhile");

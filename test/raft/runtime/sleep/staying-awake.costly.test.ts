@@ -9,10 +9,11 @@ import {
   type Message,
   MessageType,
 } from "../../../../src/gen/eraftpb_pb.js";
+import { gate } from "../../../support/gate.js";
 import { addressOf, ELECTION_MS, Group, type Station, TICK_MS } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
 import { bytesOf } from "../../../support/node-machine.js";
-import { gateOf, holdDisk, holdMachine } from "../support.js";
+import { holdDisk, holdMachine } from "../support.js";
 
 const QUIET_MS = 2 * ELECTION_MS;
 
@@ -41,8 +42,8 @@ const OBSTACLES: Readonly<Record<string, (station: Station, group: Group) => () 
     return () => network.heal();
   },
   "has a pending takeSnapshot() call": ({ node, snapshots }) => {
-    const [open, gate] = gateOf();
-    snapshots.gate = gate;
+    const { open, opened } = gate();
+    snapshots.gate = opened;
     void node.takeSnapshot({ deadlineMs: 60_000 });
     return open;
   },

@@ -2,6 +2,7 @@
 // state can be rebuilt, and at a bounded cost. Uses real nodes on in-memory ports.
 
 import { expect, test, vi } from "vitest";
+import { gate } from "../../../support/gate.js";
 import {
   addressOf,
   ELECTION_MS,
@@ -11,7 +12,7 @@ import {
   type TestOptions,
 } from "../../../support/node-harness.js";
 import { NotebookMachine } from "../../../support/node-machine.js";
-import { gateOf, resultOf } from "../support.js";
+import { resultOf } from "../support.js";
 
 const ALWAYS: TestOptions = { compaction: { afterEntries: 8, keepEntries: 2, snapshots: "always" } };
 
@@ -27,8 +28,8 @@ const snapshotsOf = ({ node }: Station) => node.metrics.counters.snapshotsCreate
 test("the log is compacted only up to a snapshot, which is created for that purpose", async () => {
   const group = await Group.led([1n], ALWAYS);
   const only = group.at(1n);
-  const [open, gate] = gateOf();
-  only.snapshots.gate = gate;
+  const { open, opened } = gate();
+  only.snapshots.gate = opened;
   await proposeMany(group, 30);
   expect(firstIndexOf(only)).toBe(2n);
   open();

@@ -1,8 +1,9 @@
 // Tests manual snapshots and compactions while the disk is slow or failing, or the node is stopping.
 
 import { expect, test, vi } from "vitest";
+import { gate } from "../../../support/gate.js";
 import { errorOf, Group, type Station, TICK_MS } from "../../../support/node-harness.js";
-import { gateOf, holdDisk, resultOf } from "../support.js";
+import { holdDisk, resultOf } from "../support.js";
 
 /** One voter with some commands in its log. */
 async function writtenTo() {
@@ -97,8 +98,8 @@ test("a disk error during compaction fails the node", async () => {
 
 test("stop() waits for a snapshot that is being written, and starts no other", async () => {
   const { group, node, log, machine, snapshots } = await writtenTo();
-  const [open, gate] = gateOf();
-  snapshots.gate = gate;
+  const { open, opened } = gate();
+  snapshots.gate = opened;
   const first = errorOf(node.takeSnapshot());
   await group.clock.settle();
   const second = errorOf(node.takeSnapshot());

@@ -3,6 +3,7 @@
 
 import { expect, test } from "vitest";
 import type { Clock, SnapshotReader } from "../../../../src/raft/runtime/ports.js";
+import { gate } from "../../../support/gate.js";
 import {
   addressOf,
   bootstrapMembership,
@@ -11,7 +12,7 @@ import {
   Group,
   type Station,
 } from "../../../support/node-harness.js";
-import { gateOf, resultOf } from "../support.js";
+import { resultOf } from "../support.js";
 
 /**
  * Node 1 leads. Node 2 has the whole log and the shortest election timeout of the followers, and restores a snapshot until
@@ -156,7 +157,7 @@ test("a node that stops while it opens a snapshot closes it again", async () => 
   const group = await Group.led([1n]);
   await group.propose(1n, "x");
   const { node, snapshots } = await group.add(2n);
-  const [release, held] = gateOf();
+  const { open: release, opened: held } = gate();
   const openRead = snapshots.openRead.bind(snapshots);
   snapshots.openRead = async (snapshotId) => {
     const body = await openRead(snapshotId);

@@ -3,6 +3,7 @@
 
 import { expect, test } from "vitest";
 import { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
+import { gate } from "../../../support/gate.js";
 import {
   addressOf,
   bootstrapMembership,
@@ -12,7 +13,7 @@ import {
 } from "../../../support/node-harness.js";
 import { MemoryLog } from "../../../support/node-log.js";
 import { bytesOf, NotebookMachine } from "../../../support/node-machine.js";
-import { gateOf, resultOf, settledGroup } from "../support.js";
+import { resultOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 const SMALL_LOG = { compaction: { afterEntries: 4, keepEntries: 2 } };
@@ -56,8 +57,8 @@ test("installs a snapshot's body first, then replaces the log, then the state", 
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
   group.network.isolate(follower.id);
   await proposeMany(group, leader, 20);
-  const [open, gate] = gateOf();
-  follower.snapshots.gate = gate;
+  const { open, opened } = gate();
+  follower.snapshots.gate = opened;
   follower.events.length = 0;
   group.network.heal();
   await group.clock.advance(3 * ELECTION_MS);
@@ -237,12 +238,12 @@ test("the log is advanced to a snapshot that the state already has", async () =>
 
 test.each([
   ["", () => {}],
-  [" that is being installed", ({ snapshots }: Station, gate: Promise<void>) => (snapshots.gate = gate)],
+  [" that is being installed", ({ snapshots }: Station, opened: Promise<void>) => (snapshots.gate = opened)],
 ])("a queued membership change is not applied over a newer snapshot%s", async (_, hold) => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
-  const [open, gate] = gateOf();
-  const [install, installed] = gateOf();
-  follower.machine.gate = gate;
+  const { open, opened } = gate();
+  const { open: install, opened: installed } = gate();
+  follower.machine.gate = opened;
   await group.propose(leader.id, "holds the follower up");
   await group.settled(leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(300);
@@ -266,8 +267,8 @@ test.each([
 
 test("a snapshot queued behind a busy state machine is replaced by a newer one", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
-  const [open, gate] = gateOf();
-  follower.machine.gate = gate;
+  const { open, opened } = gate();
+  follower.machine.gate = opened;
   await group.propose(leader.id, "holds the follower up");
   for (const times of [1, 2]) {
     group.network.isolate(follower.id);
@@ -341,8 +342,8 @@ test("a state ahead of the recovered commit index gets no command twice", async 
 test("takeSnapshot() includes all earlier writes, even while another is being written", async () => {
   const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
-  const [open, gate] = gateOf();
-  leader.snapshots.gate = gate;
+  const { open, opened } = gate();
+  leader.snapshots.gate = opened;
   const first = leader.node.takeSnapshot();
   await group.clock.settle();
   const taken = [first];
@@ -365,8 +366,8 @@ test("takeSnapshot() includes all earlier writes, even while another is being wr
 
 test("a queued snapshot fails and releases the state if the log has moved past it", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
-  const [open, gate] = gateOf();
-  follower.machine.gate = gate;
+  const { open, opened } = gate();
+  follower.machine.gate = opened;
   await group.propose(leader.id, "holds the follower up");
   await group.clock.advance(300);
   const taken = follower.node.takeSnapshot({ deadlineMs: 60_000 });
@@ -416,8 +417,8 @@ test("a peer that catches up under load needs only one snapshot", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
   group.network.isolate(follower.id);
   await proposeMany(group, leader, 20);
-  const [open, gate] = gateOf();
-  leader.snapshots.gate = gate;
+  const { open, opened } = gate();
+  leader.snapshots.gate = opened;
   const deliver = holdDelivery(leader);
   group.network.heal();
   await group.clock.advance(ELECTION_MS);
@@ -472,10 +473,10 @@ test.each([
 
 /** Keeps this node's snapshots in flight until the returned function is called. */
 function holdDelivery({ snapshots }: Station): () => void {
-  const [open, gate] = gateOf();
+  const { open, opened } = gate();
   const openRead = snapshots.openRead.bind(snapshots);
   snapshots.openRead = async (snapshotId) => {
-    await gate;
+    await opened;
     return openRead(snapshotId);
   };
   return open;

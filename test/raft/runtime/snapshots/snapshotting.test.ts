@@ -11,11 +11,12 @@ import { saveFinalSnapshot } from "../../../../src/raft/runtime/snapshots/final-
 import { type CompactionOptions, Snapshotting } from "../../../../src/raft/runtime/snapshots/snapshotting.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
+import { gate } from "../../../support/gate.js";
 import { bootstrapMembership } from "../../../support/node-harness.js";
 import { MemoryLog } from "../../../support/node-log.js";
 import { NotebookMachine } from "../../../support/node-machine.js";
 import { progressOf } from "../../../support/progress.js";
-import { gateOf, holdDisk, loggerInto } from "../support.js";
+import { holdDisk, loggerInto } from "../support.js";
 
 const LAST_INDEX = 200;
 const PEER = 2n;
@@ -85,8 +86,8 @@ function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new Me
 
 /** Keeps snapshots from finishing until the returned function is called. */
 function holdSnapshots(snapshots: MemorySnapshots): () => void {
-  const [open, gate] = gateOf();
-  snapshots.gate = gate;
+  const { open, opened } = gate();
+  snapshots.gate = opened;
   return open;
 }
 
@@ -161,7 +162,7 @@ describe("snapshots for peers", () => {
   test("a snapshot is kept even if the log is compacted past it as it finishes", async () => {
     const { snapshotting, clock, snapshots, applyTo, offered } = sceneOf();
     await applyTo(5n);
-    const [finish, finished] = gateOf();
+    const { open: finish, opened: finished } = gate();
     const create = snapshots.create.bind(snapshots);
     snapshots.create = async (...parts) => (await Promise.all([create(...parts), finished]))[0];
     await offered();

@@ -5,17 +5,11 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { BufferedEvents } from "../../../../src/raft/runtime/status/event-stream.js";
 import { kept } from "../../../support/garbage.js";
+import { collect } from "../../../support/iteration.js";
 import { codeOf, ELECTION_MS, Group } from "../../../support/node-harness.js";
 import { propertyRuns } from "../../../support/property.js";
 
 const IDS = [1n, 2n, 3n];
-
-/** Reads a stream to its end. */
-async function all<T>(stream: AsyncIterable<T>): Promise<T[]> {
-  const events: T[] = [];
-  for await (const event of stream) events.push(event);
-  return events;
-}
 
 test("a stream yields all events in order, and ends when the node stops", async () => {
   const group = await Group.of(IDS);
@@ -31,23 +25,23 @@ test("a stream yields all events in order, and ends when the node stops", async 
   group.network.heal();
   await group.elect();
   await group.stop();
-  expect((await all(stream)).map(({ leaderId, term }) => `${leaderId} in ${term}`)).toEqual(received);
+  expect((await collect(stream)).map(({ leaderId, term }) => `${leaderId} in ${term}`)).toEqual(received);
   expect(received.length).toBeGreaterThan(1);
-  expect((await all(roles)).length).toBeGreaterThan(0);
-  expect(await all(node.events("leader"))).toEqual([]);
+  expect((await collect(roles)).length).toBeGreaterThan(0);
+  expect(await collect(node.events("leader"))).toEqual([]);
 });
 
 test("aborting ends a stream without an error, at any time", async () => {
   const group = await Group.led(IDS);
   const { node } = group.at(1n);
   const { signal, abort } = controller();
-  const waiting = all(node.events("leader", { signal }));
+  const waiting = collect(node.events("leader", { signal }));
   const unread = node.events("stall", { signal });
   await group.clock.stall(1_000);
   abort();
   expect(await waiting).toEqual([]);
-  expect(await all(unread)).toEqual([]);
-  expect(await all(node.events("leader", { signal }))).toEqual([]);
+  expect(await collect(unread)).toEqual([]);
+  expect(await collect(node.events("leader", { signal }))).toEqual([]);
   expect(getEventListeners(signal, "abort")).toEqual([]);
   await group.stop();
 });
@@ -131,8 +125,8 @@ test("a closed stream is garbage-collected", async () => {
 test("streams yield their buffered events and end when the node fails", async () => {
   const group = await Group.led([1n]);
   const { node, log } = group.at(1n);
-  const fatal = all(node.events("fatal"));
-  const leaders = all(node.events("leader"));
+  const fatal = collect(node.events("fatal"));
+  const leaders = collect(node.events("leader"));
   log.fail(new Error("the disk is gone"));
   const code = codeOf(node.propose(new Uint8Array([1])));
   await group.clock.settle();

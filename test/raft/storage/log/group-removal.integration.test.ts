@@ -11,6 +11,7 @@ import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js"
 import { FORMAT_VERSION } from "../../../../src/raft/storage/log/records/keys.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { LogInspector } from "../../../../src/raft/storage/tools/inspect-log.js";
+import { gate } from "../../../support/gate.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { recordsIn } from "../stored-records.js";
 import {
@@ -32,10 +33,7 @@ const STEPS = [0, 3, 6, 12];
 /** The next batch reaches the disk when `release` is called. */
 function holdNextBatch(): { readonly release: () => void } {
   const { write } = LogEnvironment.prototype;
-  let release = (): void => {};
-  const held = new Promise<void>((resolve) => {
-    release = resolve;
-  });
+  const { open: release, opened: held } = gate();
   vi.spyOn(LogEnvironment.prototype, "write").mockImplementationOnce(async function (
     this: LogEnvironment,
     ...args

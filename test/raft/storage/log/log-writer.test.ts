@@ -12,6 +12,7 @@ import { GroupWriter } from "../../../../src/raft/storage/log/group-writer.js";
 import { RECORD_KEYS } from "../../../../src/raft/storage/log/records/keys.js";
 import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/record-codec.js";
 import { StorageFault } from "../../../../src/raft/storage/storage-fault.js";
+import { failureOf } from "../../../support/failure.js";
 import { propertyRuns } from "../../../support/property.js";
 import { entriesOf } from "../support.js";
 import { Disk, WATCHDOG_MS } from "./manual-disk.js";
@@ -462,12 +463,6 @@ function indexesOf(change: GroupChange): number[] {
   return change.entries.map((entry) => Number(entry.index));
 }
 
-async function outcome(promise: Promise<void>): Promise<StorageFault> {
-  try {
-    await promise;
-  } catch (error) {
-    if (error instanceof StorageFault) return error;
-    throw error;
-  }
-  throw new Error("it was acknowledged");
+function outcome(promise: Promise<void>): Promise<StorageFault> {
+  return failureOf(promise, StorageFault);
 }

@@ -7,7 +7,6 @@ import { connect, createServer, type ServerHttp2Stream } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { PlacementCenterService } from "../../../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import {
   CONFIRMATION_REQUEST,
   encodeEnvelope,
@@ -15,6 +14,7 @@ import {
 } from "../../../../src/raft/transport/wire/envelope.js";
 import type { CallGuard } from "../../../../src/rpc/calls/call-guard.js";
 import { STREAM_HEADERS } from "../../../../src/rpc/sessions/message-stream.js";
+import { dialerOf } from "../../../support/client.js";
 import { append, heartbeat } from "../support/doubles.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
 
@@ -162,8 +162,7 @@ describe.skipIf(process.platform === "darwin")("a name that leads to the wrong p
 
   /** Returns a function that calls node 2, and resolves with the outcome. */
   function callerOf(address: string): () => Promise<string> {
-    const dialer = new ConnectDialer();
-    onTestFinished(() => dialer.close());
+    const dialer = dialerOf();
     const headers = { "raft-cluster-id": "test-cluster", "raft-from": "1", "raft-to": "2" };
     return () =>
       dialer

@@ -9,6 +9,7 @@ import { ConfChangeV2Schema } from "../../../../src/gen/eraftpb_pb.js";
 import { ErrorDetailSchema, PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import { checkConnection } from "../../../../src/raft/transport/peers/admission.js";
 import { encodeMessages } from "../../../../src/raft/transport/wire/envelope.js";
+import { errorOf } from "../../../support/calls.js";
 import { heartbeat, snapshotMessage } from "../support/doubles.js";
 import { startTestNode, type TestNode } from "../support/pair.js";
 
@@ -26,15 +27,6 @@ beforeEach(async () => {
 });
 
 afterEach(() => node.close());
-
-async function refusal(work: Promise<unknown>): Promise<ConnectError> {
-  try {
-    await work;
-  } catch (error) {
-    return ConnectError.from(error);
-  }
-  throw new Error("the call was accepted");
-}
 
 function post(message: Uint8Array[], headers: Record<string, string> = HEADERS): Promise<unknown> {
   return client.sendRaftMessage({ message }, { headers });
@@ -91,7 +83,7 @@ describe("SendRaftMessage", () => {
     },
   ])("rejects $title", async ({ headers, code, problem }) => {
     node.inbox.admitted = (from) => from === 1n;
-    const error = await refusal(post(GOOD, headers as Record<string, string>));
+    const error = await errorOf(post(GOOD, headers as Record<string, string>));
     expect(error.code).toBe(code);
     expect(error.rawMessage).toMatch(problem);
     expect(node.inbox.stepped).toEqual([]);
@@ -101,13 +93,13 @@ describe("SendRaftMessage", () => {
 
   it("a stopped node responds with Unavailable, not a membership error", async () => {
     Object.assign(node.inbox, { isClosed: true, hasRemoved: () => true });
-    const error = await refusal(post(GOOD));
+    const error = await errorOf(post(GOOD));
     expect([error.code, error.rawMessage]).toEqual([Code.Unavailable, "this node has stopped"]);
   });
 
   it.each([true, false])("notifies a non-member whether it was removed: %s", async (isRemoved) => {
     Object.assign(node.inbox, { admitted: () => false, hasRemoved: (id: bigint) => id === 1n && isRemoved });
-    const error = await refusal(post(GOOD));
+    const error = await errorOf(post(GOOD));
     // Nodes of other versions detect their removal by this reason.
     const reasons = error.findDetails(ErrorDetailSchema).map(({ reason }) => reason);
     expect([error.code, reasons]).toEqual([Code.PermissionDenied, isRemoved ? ["notMember"] : []]);
@@ -116,7 +108,7 @@ describe("SendRaftMessage", () => {
   it("rejects a message whose sender is not the caller", async () => {
     const message = encodeMessages([heartbeat(3n, 2n)]);
     const problem = "is from node 3, but node 1 sent it";
-    expect((await refusal(post(message))).rawMessage).toContain(problem);
+    expect((await errorOf(post(message))).rawMessage).toContain(problem);
     // In an envelope with several groups, each is rejected separately.
     const groups = [{ groupId: 0n, message }];
     const { rejected } = await client.sendRaftMessage({ message: GOOD, groups }, { headers: HEADERS });
@@ -135,7 +127,7 @@ describe("SendRaftMessage", () => {
     const groups = others.map((count, nth) => ({ groupId: BigInt(nth) + 1n, message: messages(count) }));
     const posted = client.sendRaftMessage({ message: messages(own), groups }, { headers: HEADERS });
     if (fits) await posted;
-    else expect((await refusal(posted)).code).toBe(Code.ResourceExhausted);
+    else expect((await errorOf(posted)).code).toBe(Code.ResourceExhausted);
     expect(node.inbox.stepped).toHaveLength(fits ? own : 0);
   });
 
@@ -147,12 +139,12 @@ describe("SendRaftMessage", () => {
     Object.assign(strict.inbox, { admitted: () => false, hasRemoved: () => true });
     const transport = createConnectTransport({ baseUrl: `http://${strict.address}`, httpVersion: "2" });
     const own = createClient(PlacementCenterService, transport);
-    const error = await refusal(own.sendRaftMessage({ message: GOOD }, { headers: HEADERS }));
+    const error = await errorOf(own.sendRaftMessage({ message: GOOD }, { headers: HEADERS }));
     expect(error).toMatchObject({ code: Code.Unavailable, rawMessage: "not yet" });
   });
 
   it("rejects a snapshot with a body outside InstallSnapshot", async () => {
-    const error = await refusal(post(encodeMessages([snapshotMessage(1n, 2n, "s-1", 100)])));
+    const error = await errorOf(post(encodeMessages([snapshotMessage(1n, 2n, "s-1", 100)])));
     expect(error.rawMessage).toMatch(/InstallSnapshot/);
     await post(encodeMessages([snapshotMessage(1n, 2n, "s-1", 0)]));
     expect(node.inbox.stepped).toHaveLength(1);
@@ -184,7 +176,7 @@ it.each([
 describe("SendRaftConfChange", () => {
   it("is unimplemented without a handler", async () => {
     const message = toBinary(ConfChangeV2Schema, create(ConfChangeV2Schema));
-    const error = await refusal(client.sendRaftConfChange({ message }, { headers: HEADERS }));
+    const error = await errorOf(client.sendRaftConfChange({ message }, { headers: HEADERS }));
     expect(error.code).toBe(Code.Unimplemented);
   });
 
@@ -205,11 +197,11 @@ describe("SendRaftConfChange", () => {
       expect([...(await own.sendRaftConfChange({ message }, { headers: HEADERS })).confState]).toEqual([
         1, 2, 3,
       ]);
-      expect((await refusal(own.sendRaftConfChange({ message }, { headers: HEADERS }))).code).toBe(
+      expect((await errorOf(own.sendRaftConfChange({ message }, { headers: HEADERS }))).code).toBe(
         Code.FailedPrecondition,
       );
       const bad = own.sendRaftConfChange({ message: new Uint8Array([0xff]) }, { headers: HEADERS });
-      expect((await refusal(bad)).code).toBe(Code.InvalidArgument);
+      expect((await errorOf(bad)).code).toBe(Code.InvalidArgument);
       expect(proposed).toHaveLength(2);
     } finally {
       await taker.close();

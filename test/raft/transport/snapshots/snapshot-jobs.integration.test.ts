@@ -17,9 +17,10 @@ import { SharedSession } from "../../../../src/rpc/sessions/shared-session.js";
 import { TransportError } from "../../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
+import { gate } from "../../../support/gate.js";
 import { RecordingLogger, snapshotMessage } from "../support/doubles.js";
 import { serve } from "../support/manual-peer.js";
-import { expectSoon, gate, stateOf } from "../support/waiting.js";
+import { expectSoon, stateOf } from "../support/waiting.js";
 
 type Install = ServiceImpl<typeof PlacementCenterService>["installSnapshot"];
 

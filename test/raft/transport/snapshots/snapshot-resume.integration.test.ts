@@ -1,7 +1,7 @@
 // Tests resuming a snapshot when each MiB that the receiver reads from disk takes a full stall timeout. Time passes only during
 // these reads.
 
-import { appendFile, type FileHandle, open, readFile } from "node:fs/promises";
+import { appendFile, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { fromBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
@@ -12,6 +12,7 @@ import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { crc32 } from "../../../../src/util/checksum.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { fileHandles } from "../../storage/support.js";
 import { snapshotMessage } from "../support/doubles.js";
 import { introduce, startTestNode } from "../support/pair.js";
 
@@ -107,11 +108,4 @@ async function slowDisk(clock: ManualClock): Promise<{ readonly readBytes: numbe
   Reflect.set(handles, "read", slow);
   onTestFinished(() => void Reflect.set(handles, "read", read));
   return disk;
-}
-
-/** Returns the prototype of all file handles. */
-async function fileHandles(): Promise<FileHandle> {
-  const handle = await open(import.meta.dirname);
-  await handle.close();
-  return Object.getPrototypeOf(handle);
 }

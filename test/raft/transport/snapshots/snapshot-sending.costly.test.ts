@@ -8,11 +8,11 @@ import type { TransportLimits } from "../../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../../src/raft/transport/listeners.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { onLoopback } from "../../../rpc/support/loopback.js";
+import { gate } from "../../../support/gate.js";
 import { relayTo } from "../../../support/relay.js";
 import { append, heartbeat, snapshotMessage, systemClock } from "../support/doubles.js";
 import { startTestHost } from "../support/hosts.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
-import { gate } from "../support/waiting.js";
 
 const BYTES = 1_000;
 

@@ -16,9 +16,10 @@ import { TransportError } from "../../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../../../src/testing/recording-inbox.js";
+import { gate } from "../../../support/gate.js";
 import { propertyRuns } from "../../../support/property.js";
 import { RecordingLogger, snapshotMessage } from "../support/doubles.js";
-import { gate, stateOf } from "../support/waiting.js";
+import { stateOf } from "../support/waiting.js";
 
 const SIZES = { small: 1024 * 1024, large: 1024 * 1024 + 1 };
 const BODY = new Uint8Array(SIZES.large);

@@ -6,10 +6,10 @@ import { PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import { listenHttp2 } from "../../../../src/raft/transport/listeners.js";
 import { decodeMessage } from "../../../../src/raft/transport/wire/envelope.js";
 import { onLoopback } from "../../../rpc/support/loopback.js";
+import { gate } from "../../../support/gate.js";
 import { inSimulatedTime } from "../../../support/simulated-time.js";
 import { heartbeat, snapshotMessage } from "../support/doubles.js";
 import { introduce, startTestNode } from "../support/pair.js";
-import { gate } from "../support/waiting.js";
 import { body, MiB, pair } from "./snapshot-pair.js";
 
 describe("a snapshot", () => {

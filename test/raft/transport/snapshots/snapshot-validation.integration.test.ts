@@ -4,8 +4,8 @@ import { Code } from "@connectrpc/connect";
 import { describe, expect, it } from "vitest";
 import type { InstallSnapshotRequest } from "../../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
+import { gate } from "../../../support/gate.js";
 import { heartbeat, snapshotMessage } from "../support/doubles.js";
-import { gate } from "../support/waiting.js";
 import { body, chunk, clientOf, codeOf, HEADERS, header, pair, stream } from "./snapshot-pair.js";
 
 describe("InstallSnapshot validation", () => {

@@ -3,20 +3,6 @@
 import { expect } from "vitest";
 import type { ManualClock } from "../../../../src/testing/manual-clock.js";
 
-export interface Gate {
-  readonly opened: Promise<void>;
-  open(): void;
-}
-
-/** Returns a promise that resolves when the test calls `open`. */
-export function gate(): Gate {
-  let open = (): void => undefined;
-  const opened = new Promise<void>((resolve) => {
-    open = resolve;
-  });
-  return { opened, open: () => open() };
-}
-
 /** Returns whether the promise has settled once all pending microtasks have run. */
 export function stateOf(work: Promise<unknown>): Promise<"ended" | "pending"> {
   const ended = () => "ended" as const;

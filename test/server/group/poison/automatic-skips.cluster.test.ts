@@ -7,10 +7,10 @@ import { z } from "zod";
 import { recoverNode } from "../../../../src/admin/recovery/recover-node.js";
 import { RaftAdminService, SkipEntryStepRequest_Step as Step } from "../../../../src/gen/service_pb.js";
 import { defineDurableMachine, defineMachine, type EmbeddedReplica, table } from "../../../../src/index.js";
-import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import { createToken, tokenLines } from "../../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
+import { dialerOf } from "../../../support/client.js";
 import { addressesFor, startHost, startNode, type TestAddress } from "../../../support/nodes.js";
 import { SERVERS } from "../../../support/own-servers.js";
 import { portOf } from "../../../support/ports.js";
@@ -69,8 +69,7 @@ class Member {
 
   /** Asks as a leader does, and returns whether this member confirms that it cannot apply the entry. */
   async ask(step: Step): Promise<boolean> {
-    const dialer = new ConnectDialer({});
-    onTestFinished(() => dialer.close());
+    const dialer = dialerOf();
     const request = {
       step,
       nodeId: this.at.id,

@@ -3,7 +3,7 @@
 
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { z } from "zod";
 import {
   EntryStanding,
@@ -11,13 +11,13 @@ import {
   SkipEntryStepRequest_Step as Step,
 } from "../../../../src/gen/service_pb.js";
 import { defineMachine } from "../../../../src/index.js";
-import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { groupDialer } from "../../../../src/protocol/group-dialer.js";
 import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type { Command } from "../../../../src/raft/runtime/ports.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import type { RaftHost } from "../../../../src/server/host/raft-host.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
+import { dialerOf } from "../../../support/client.js";
 import { addressesFor, startNode, type TestAddress } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { TextStateMachine } from "../../../support/text-state-machine.js";
@@ -143,8 +143,7 @@ function skip(
 }
 
 async function askToPromise({ at }: Member, index: bigint): Promise<EntryStanding> {
-  const dialer = new ConnectDialer({});
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf();
   const transport = groupDialer(dialer, BigInt(GROUP)).dial(at.address);
   const request = { step: Step.PROMISE, nodeId: at.id, clusterId: "broker", index };
   return (await callUnary(transport, RaftAdminService.method.skipEntryStep, request, {})).standing;

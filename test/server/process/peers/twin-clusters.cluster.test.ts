@@ -10,13 +10,13 @@ import { resumeStream } from "../../../../src/client/cluster/resume-stream.js";
 import { expectationOf } from "../../../../src/client/known-cluster.js";
 import { PlacementClient } from "../../../../src/client/store/client.js";
 import { RaftClientService, RaftMetricsService } from "../../../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { DataLossDetected } from "../../../../src/raft/runtime/errors.js";
 import { clientRoutes } from "../../../../src/server/services/client-service.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { watchedLogger } from "../../../raft/storage/support.js";
 import { transportTo } from "../../../support/calls.js";
+import { clientOf, dialerOf } from "../../../support/client.js";
 import { addressesFor, leaderOf, startWords, type TestAddress } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { byId, createEverywhere, start, startHosts, textOf } from "../../host/hosts.js";
@@ -65,8 +65,7 @@ test("clients and the command do not continue in a twin that has taken the leade
   const { addresses, nodes, leader } = await startGroup(3);
   const write = await writerTo(addresses);
   const taken = addresses.find(({ id }) => id === leader.node.id) ?? expect.fail("the leader has an address");
-  const client = new PlacementClient({ endpoints: taken.address, ...PATIENT });
-  onTestFinished(() => client.close());
+  const client = clientOf(taken.address, PATIENT);
   // The first response makes the client ask for its cluster, and the second follows that answer.
   await client.members();
   await client.members();
@@ -247,8 +246,7 @@ test.each([
 
 test("a client that has met only an earlier version is recognised by the cluster id", async () => {
   const { addresses, leader } = await startGroup(1);
-  const dialer = new ConnectDialer({});
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf();
   const client = createClient(RaftClientService, dialer.dial(addresses[0]?.address ?? ""));
   const writeAsClientOf = (clusterId: string) => {
     const expected = expectationOf({ clusterId, identity: undefined, index: 1n, addresses: [] }) ?? "";

@@ -12,10 +12,11 @@ import { databaseRoutes } from "../../../../src/server/services/exposed/database
 import { checkExposure } from "../../../../src/server/services/exposed/exposure.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
-import { collect, expose, shop, startShop } from "../../../client/database/shop.js";
+import { expose, shop, startShop } from "../../../client/database/shop.js";
 import { budgetOf } from "../../../rpc/support/memory.js";
 import { transportTo } from "../../../support/calls.js";
 import { failureOf } from "../../../support/failure.js";
+import { collect } from "../../../support/iteration.js";
 
 const TEA = { item: "tea", count: 1 };
 const ADD_TEA = { name: "add", argument: { case: "inputText", value: JSON.stringify(TEA) } } as const;

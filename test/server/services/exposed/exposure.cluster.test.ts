@@ -28,7 +28,6 @@ import { checkExposure } from "../../../../src/server/services/exposed/exposure.
 import { systemClock } from "../../../../src/util/system-clock.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import {
-  collect,
   connectShop,
   expose,
   PATIENT,
@@ -37,6 +36,7 @@ import {
   startShopNode,
 } from "../../../client/database/shop.js";
 import { failureOf } from "../../../support/failure.js";
+import { collect } from "../../../support/iteration.js";
 import { addressesFor } from "../../../support/nodes.js";
 import { SERVERS } from "../../../support/own-servers.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

@@ -2,22 +2,21 @@
 // real HTTP/2 servers.
 
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
-import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { KvService } from "../../../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { ERROR_TABLE, errorDetail, toConnectError } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import { type RaftNodeErrorCode, SERVICE_REASONS } from "../../../../src/raft/runtime/outcomes.js";
 import { FORWARDED_HEADER, type LeaderOperation } from "../../../../src/server/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../../src/server/services/leader/leader-calls.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
-import { serve } from "../../../support/calls.js";
+import { outcomeOf, serve } from "../../../support/calls.js";
+import { dialerOf } from "../../../support/client.js";
 import { contextOf, FakeNode } from "../fakes.js";
 
 function setUp(options: Partial<LeaderCallsOptions> = {}) {
   const node = new FakeNode();
-  const dialer = new ConnectDialer();
-  onTestFinished(() => dialer.close());
+  const dialer = dialerOf();
   const calls = new LeaderCalls({ node, dialer, clock: systemClock, random: () => 0, ...options });
   return { node, calls, dialer };
 }
@@ -127,7 +126,7 @@ test("a leader that cannot catch up in time writes nothing, but can still transf
   node.reads = [late];
   const written = operation(() => "written");
   expect(await calls.write(contextOf(), { ...written, needsNoState: true })).toBe("written");
-  expect(await reasonOf(calls.write(contextOf(FORWARDED), written))).toBe("noLeader");
+  expect(await outcomeOf(calls.write(contextOf(FORWARDED), written))).toBe("noLeader");
 });
 
 /** Returns a step that throws an error as another node would. */
@@ -138,15 +137,6 @@ function failsWith(code: RaftNodeErrorCode, leaderAddress?: string): () => never
       leaderAddress,
     });
   };
-}
-
-async function reasonOf(call: Promise<unknown>): Promise<string | undefined> {
-  try {
-    await call;
-  } catch (error) {
-    return errorDetail(error)?.reason ?? `no detail: ${String(error)}`;
-  }
-  throw new Error("the call succeeded");
 }
 
 describe("a write", () => {
@@ -163,8 +153,8 @@ describe("a write", () => {
     const { node, calls } = setUp();
     node.isMember = false;
     const reasons = [
-      reasonOf(calls.write(contextOf(), WRITE)),
-      reasonOf(calls.read(contextOf(), {}, () => undefined)),
+      outcomeOf(calls.write(contextOf(), WRITE)),
+      outcomeOf(calls.read(contextOf(), {}, () => undefined)),
     ];
     expect(await Promise.all(reasons)).toEqual(["notMember", "notMember"]);
     expect(node.listeners.size).toBe(0);
@@ -202,7 +192,7 @@ describe("a write", () => {
     const leader = await otherNode([() => new Promise<void>(() => disconnect())]);
     disconnect = () => void leader.listener.close();
     node.lead(2n, leader.address);
-    expect(await reasonOf(calls.write(contextOf(), WRITE))).toBe("outcomeUnknown");
+    expect(await outcomeOf(calls.write(contextOf(), WRITE))).toBe("outcomeUnknown");
     expect(leader.seen.length).toBe(1);
   });
 
@@ -251,7 +241,7 @@ describe("a write", () => {
     ]);
     node.lead(2n, leader.address);
     const written = calls.write(contextOf(), WRITE);
-    expect(await reasonOf(written)).toBe("unsupported");
+    expect(await outcomeOf(written)).toBe("unsupported");
   });
 
   test("is retried after transient errors only, locally and when forwarded", async () => {
@@ -295,7 +285,7 @@ describe("a write", () => {
     const { node, calls } = setUp({ maxWaiting: 1, random: () => 0.999 });
     const first = calls.write(contextOf(), WRITE);
     await expect.poll(() => node.listeners.size).toBe(1);
-    expect(await reasonOf(calls.write(contextOf(), WRITE))).toBe("inboxFull");
+    expect(await outcomeOf(calls.write(contextOf(), WRITE))).toBe("inboxFull");
     node.lead(1n);
     expect(await first).toBe("here");
   });
@@ -313,7 +303,7 @@ describe("the cause of a cancellation", () => {
     node.lead(1n);
     const controller = new AbortController();
     controller.abort(cause);
-    expect(await reasonOf(calls.write(contextOf({ requestSignal: controller.signal }), hanging))).toBe(
+    expect(await outcomeOf(calls.write(contextOf({ requestSignal: controller.signal }), hanging))).toBe(
       reason,
     );
   });
@@ -344,8 +334,8 @@ describe("a graceful shutdown", () => {
     const draining = calls.drain(10_000).then(() => {
       drained = true;
     });
-    expect(await reasonOf(calls.write(contextOf(), WRITE))).toBe("shuttingDown");
-    expect(await reasonOf(calls.read(contextOf(), {}, () => undefined))).toBe("shuttingDown");
+    expect(await outcomeOf(calls.write(contextOf(), WRITE))).toBe("shuttingDown");
+    expect(await outcomeOf(calls.read(contextOf(), {}, () => undefined))).toBe("shuttingDown");
     expect(drained).toBe(false);
     finish();
     expect(await slow).toBe("done");

@@ -4,7 +4,7 @@
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ReadConsistency } from "../../../../src/gen/service_pb.js";
-import { errorDetail, toConnectError } from "../../../../src/protocol/connect-errors.js";
+import { toConnectError } from "../../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../../src/raft/routing/errors.js";
 import type { RoutedNode } from "../../../../src/raft/routing/leader-router.js";
 import type { CallOptions } from "../../../../src/raft/runtime/calls/calls.js";
@@ -13,6 +13,7 @@ import type { ForwardOptions } from "../../../../src/server/services/leader/forw
 import { LeaderCalls, type LeaderCallsOptions } from "../../../../src/server/services/leader/leader-calls.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { RecordingLogger } from "../../../raft/transport/support/doubles.js";
+import { outcomeOf } from "../../../support/calls.js";
 import { FAKE_DIALER, FakeNode, contextOf as newContext } from "../fakes.js";
 
 function setUp(change: Partial<RoutedNode> = {}, options: Partial<LeaderCallsOptions> = {}) {
@@ -44,13 +45,6 @@ function contextOf(timeoutMs?: number, requestHeader: Record<string, string> = {
   return Object.assign(newContext({ requestHeader }), { timeoutMs: () => timeoutMs });
 }
 
-async function reasonOf(call: Promise<unknown>): Promise<string | undefined> {
-  return call.then(
-    () => "done",
-    (error: unknown) => errorDetail(error)?.reason,
-  );
-}
-
 const LEADER = {};
 const FOLLOWER = { isLeader: false, leaderId: 2n, leaderAddress: "h2:1" };
 const REMOVED = { isLeader: false, leaderId: undefined, leaderAddress: undefined, isMember: false };
@@ -69,9 +63,9 @@ test.each([
     "a read with bounded staleness",
     { consistency: ReadConsistency.SERIALIZABLE, maxStalenessMs: 500 },
     { maxStalenessMs: 500 },
-    "done",
+    "ok",
   ],
-  ["a serializable read", { consistency: ReadConsistency.SERIALIZABLE }, undefined, "done"],
+  ["a serializable read", { consistency: ReadConsistency.SERIALIZABLE }, undefined, "ok"],
 ] as const)(
   "%s requests only the confirmation that it needs, and fails on a non-member",
   async (_, level, kind, refused) => {
@@ -79,13 +73,13 @@ test.each([
     for (const node of [LEADER, FOLLOWER]) {
       for (const forwarding of ["forward", "refuse"] as const) {
         const { calls, requested } = setUp(node, { forwarding });
-        const outcome = node === FOLLOWER && forwarding === "refuse" ? refused : "done";
-        expect(await reasonOf(calls.read(contextOf(), level, () => "read"))).toBe(outcome);
-        expect(requested).toEqual(outcome === "done" ? expected : []);
+        const outcome = node === FOLLOWER && forwarding === "refuse" ? refused : "ok";
+        expect(await outcomeOf(calls.read(contextOf(), level, () => "read"))).toBe(outcome);
+        expect(requested).toEqual(outcome === "ok" ? expected : []);
       }
     }
     const { calls, requested } = setUp(REMOVED);
-    expect(await reasonOf(calls.read(contextOf(), level, () => "read"))).toBe("notMember");
+    expect(await outcomeOf(calls.read(contextOf(), level, () => "read"))).toBe("notMember");
     expect(requested).toEqual([]);
   },
 );
@@ -174,14 +168,14 @@ test("a draining node refuses new calls, ends streams, and waits no longer than 
   const draining = calls.drain(1_000).then(() => {
     isDrained = true;
   });
-  expect(await reasonOf(open.next())).toBe("shuttingDown");
+  expect(await outcomeOf(open.next())).toBe("shuttingDown");
   const late = [
     calls.write(contextOf(), endless),
     calls.read(contextOf(), { consistency: ReadConsistency.SERIALIZABLE }, () => "read"),
     calls.own(contextOf(), async () => "own"),
     begin("late").next(),
   ];
-  expect(await Promise.all(late.map(reasonOf))).toEqual(Array(4).fill("shuttingDown"));
+  expect(await Promise.all(late.map(outcomeOf))).toEqual(Array(4).fill("shuttingDown"));
   expect(streamed).toEqual(["before"]);
   await clock.advance(990);
   expect(isDrained).toBe(false);
@@ -253,7 +247,7 @@ test("only unexpected errors are logged as errors, with their details", async ()
   const thrown = [new RaftNodeError("noSpace", "full"), new ServiceError("compacted", "forgotten"), bug];
   for (const error of thrown) {
     const here = () => Promise.reject(error);
-    await reasonOf(calls.write(contextOf(undefined, { "x-request-id": "7" }), { here, there: here }));
+    await outcomeOf(calls.write(contextOf(undefined, { "x-request-id": "7" }), { here, there: here }));
   }
   const call = { requestId: "7", method: "KvService/Set" };
   expect(logger.lines.map(({ level, fields }) => [level, fields])).toEqual([

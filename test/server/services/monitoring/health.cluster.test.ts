@@ -13,7 +13,6 @@ import {
   type HealthCheckResponse,
   HealthCheckResponse_ServingStatus,
 } from "../../../../src/gen/grpc/health/v1/health_pb.js";
-import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import type { NodeStatus } from "../../../../src/raft/runtime/status/status.js";
 import { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
@@ -25,6 +24,7 @@ import { PrometheusText } from "../../../../src/server/services/monitoring/prome
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { TestCluster } from "../../../store/cluster.js";
+import { dialerOf } from "../../../support/client.js";
 import { nodeStatus } from "../../../support/node-status.js";
 import { addressesFor, startHost, startWords, type TestAddress } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
@@ -126,8 +126,7 @@ describe("a running node", () => {
     const { cluster, page } = await clusterWithHttp();
     const leader = await cluster.leader();
     const survivor = (await cluster.follower()).node.id;
-    const dialer = new ConnectDialer();
-    onTestFinished(() => dialer.close());
+    const dialer = dialerOf();
     const connect = createClient(Health, dialer.dial(cluster.address(survivor)));
     const grpc = createClient(
       Health,
@@ -202,8 +201,7 @@ describe("a host", () => {
       shutdownGraceMs: 600_000,
       group: () => ({ stateMachine: async () => new TextStateMachine() }),
     });
-    const dialer = new ConnectDialer();
-    onTestFinished(() => dialer.close());
+    const dialer = dialerOf();
     return { host, client: createClient(Health, dialer.dial(formatAddress(host.address))) };
   }
 

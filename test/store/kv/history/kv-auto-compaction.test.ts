@@ -7,6 +7,7 @@ import {
 } from "../../../../src/store/kv/history/kv-auto-compaction.js";
 import { RevisionTimes } from "../../../../src/store/kv/metadata/revision-times.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
+import { gate } from "../../../support/gate.js";
 
 const STEP_MS = 1_000;
 const RETENTION_STEPS = 60;
@@ -28,10 +29,7 @@ function start(retention: AutoCompaction, allowed = 7) {
   const requested: string[] = [];
   const refusals: Error[] = [];
   const startNode = (id: number): (() => void) => {
-    let stop = (): void => {};
-    const stopped = new Promise<void>((resolve) => {
-      stop = resolve;
-    });
+    const { open: stop, opened: stopped } = gate();
     const node = {
       stopped,
       get isLeader() {

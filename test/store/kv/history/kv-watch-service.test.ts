@@ -3,7 +3,9 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { WatchEvent, WatchRequest } from "../../../../src/gen/service_pb.js";
 import { encodeSet } from "../../../../src/store/kv/commands/kv-command.js";
-import { ALL, bytes, firstOf, outcomeOf, startService } from "../memory-service.js";
+import { outcomeOf } from "../../../support/calls.js";
+import { firstOf } from "../../../support/iteration.js";
+import { ALL, bytes, startService } from "../memory-service.js";
 
 /** Starts a watch and consumes its first response. */
 async function startWatch(

@@ -12,8 +12,8 @@ import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { kvRoutes } from "../../../../src/store/kv/service/kv-service.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
+import { firstOf } from "../../../support/iteration.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
-import { firstOf } from "../memory-service.js";
 import { applyAll, setCommand } from "../support.js";
 
 /** Starts a node that serves watches. The test applies commands to it directly. */

@@ -7,15 +7,9 @@ import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import { encodeAllowFormat, encodeSet } from "../../../../src/store/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { encodePageToken } from "../../../../src/store/kv/service/kv-page-token.js";
-import {
-  ALL,
-  bytes,
-  type Client,
-  firstOf,
-  MAX_VALUE_BYTES,
-  outcomeOf,
-  startService,
-} from "../memory-service.js";
+import { outcomeOf } from "../../../support/calls.js";
+import { firstOf } from "../../../support/iteration.js";
+import { ALL, bytes, type Client, MAX_VALUE_BYTES, startService } from "../memory-service.js";
 
 const id = (clientBytes: number, sequence = 1n, finishedBelow = 0n) => ({
   writeId: { clientId: bytes(clientBytes), sequence, finishedBelow },

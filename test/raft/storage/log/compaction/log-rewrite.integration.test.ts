@@ -9,6 +9,7 @@ import { LogEnvironment } from "../../../../../src/raft/storage/log/environment.
 import type { LogExtent } from "../../../../../src/raft/storage/log/records/record-values.js";
 import { SharedLog } from "../../../../../src/raft/storage/log/shared-log.js";
 import { places } from "../../../../support/entries.js";
+import { gate } from "../../../../support/gate.js";
 import { temporaryFolder } from "../../../../support/temporary-folder.js";
 import { testUnlessWindows as test } from "../../../../support/windows-rules.js";
 import { changeOf, entriesOf, numbered } from "../../support.js";
@@ -96,10 +97,7 @@ test("does not wait for a batch that ends during the free-space check", async ()
 
 test("waits for a batch that began during the free-space check before copying what it replaces", async () => {
   const { write, run, onSpaceCheck } = await rewriteOf(300);
-  let release = (): void => {};
-  const held = new Promise<void>((resolve) => {
-    release = resolve;
-  });
+  const { open: release, opened: held } = gate();
   onSpaceCheck.mockImplementation(() => void write(entriesOf(100, 300, 2), held));
   const slices = watchSlices(async () => release());
   expect(await run()).toEqual({ entries: [...numbered(1, 99, 1), ...numbered(100, 300, 2)], garbage: [] });
