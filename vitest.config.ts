@@ -75,9 +75,11 @@ function inThisOrder(...projects: readonly Project[]) {
       : { include: [withSuffix(project)] };
   // In watch mode, the first edit would outdate the build.
   const isBuilt = process.argv.includes("run") && isFresh();
+  // Vitest can attribute coverage only to the modules that it has transformed itself.
+  const isMeasured = process.argv.some((argument) => argument.startsWith("--coverage"));
   return projects.map((test, groupOrder) => ({
     extends: true as const,
-    plugins: isBuilt || test.globalSetup !== undefined ? [compiledSources] : [],
+    plugins: !isMeasured && (isBuilt || test.globalSetup !== undefined) ? [compiledSources] : [],
     test: { ...test, ...filesOf(test), sequence: { groupOrder } },
   }));
 }
@@ -103,6 +105,13 @@ export default defineConfig({
     sequence: { sequencer: LongestFirst },
     // Projects share modules, so each file is compiled once instead of once per project and run.
     experimental: { fsModuleCache: true },
+    coverage: {
+      provider: "v8",
+      include: ["src/**/*.{ts,tsx}"],
+      exclude: ["src/gen/**"],
+      reporter: ["html", "json"],
+      reportOnFailure: true,
+    },
     projects: inThisOrder(
       // Simulated clocks, disks and networks.
       { ...IN_PROCESS, name: "unit", maxWorkers: 2 },
