@@ -179,6 +179,7 @@ describe.each([
     await expect.poll(() => nodes.output("status", "--json")).toContain('"state":"paused"');
     await expect.poll(metrics).toContain(`database_tasks{kind="backfill",state="paused"} ${ids.length}`);
     expect(await metrics()).toContain(`task_rows{kind="backfill",name="see",state="paused"} ${ids.length}`);
+    expect(await metrics(), "no table has leases").not.toContain("database_lease");
 
     for (const id of [1, 2]) await start(nodes, id, withIndex());
     await expect.poll(doctor).toContain(`see: complete${place}, ${3 * ids.length} rows visited`);

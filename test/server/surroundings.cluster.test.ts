@@ -3,10 +3,11 @@
 import { chmodSync, chownSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { restoreBackup, saveBackup, verifyBackup } from "../../src/admin/backup/backups.js";
 import { SnapshotMetadataSchema } from "../../src/gen/eraftpb_pb.js";
 import { defineDurableMachine, table } from "../../src/machine/index.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { DEFAULT_LOGGER } from "../../src/raft/shared/default-logger.js";
 import { SnapshotFiles } from "../../src/raft/storage/snapshots/snapshot-files.js";
 import { embedRaftNode } from "../../src/server/embed-raft-node.js";
@@ -256,17 +257,20 @@ describe("a node without a logger", () => {
     await new Promise(setImmediate);
     expect(warnings).toContainEqual(expect.stringMatching(/a wrapped problem.*caused by.*usersHandler/s));
   });
+});
 
-  test("warns of listed members that its folder's cluster lacks", async () => {
-    const warnings = recordWarnings();
-    const dataDir = temporaryFolder();
-    const warningsWith = async (members: (typeof SELF)[]) => {
-      await (await embed({ dataDir, members })).close();
-      return warnings.filter((warning) => warning.startsWith("members lists"));
-    };
-    expect([await warningsWith([SELF]), await warningsWith([SELF])]).toEqual([[], []]);
-    expect(await warningsWith([SELF, { id: 2n, address: "127.0.0.1:7002" }])).toHaveLength(1);
-  });
+// The default logger reports a problem once in a process, which test files share.
+test("a node warns of listed members that its folder's cluster lacks", async () => {
+  const warn = vi.fn<(fields: object, text: string) => void>();
+  const options = { dataDir: temporaryFolder(), logger: { ...SILENT, warn } };
+  const warningsWith = async (members: (typeof SELF)[]) => {
+    await (await embed({ ...options, members })).close();
+    return warn.mock.calls.filter(
+      ([fields, text]) => "needsAction" in fields && text.startsWith("members lists"),
+    );
+  };
+  expect([await warningsWith([SELF]), await warningsWith([SELF])]).toEqual([[], []]);
+  expect(await warningsWith([SELF, { id: 2n, address: "127.0.0.1:7002" }])).toHaveLength(1);
 });
 
 const behindProxy = (options: object): object =>

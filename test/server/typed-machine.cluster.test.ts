@@ -309,6 +309,18 @@ describe.each([2, 3, 4] as const)("format %i", (format) => {
   });
 });
 
+test("an initial state that is too large for the log survives a release with another one", async () => {
+  const options = { ...hostOptions(), members: SELF, tickIntervalMs: 10 };
+  const release = (text: string) =>
+    defineMachine({ initial: { text }, commands: { size: { apply: (state) => state.text.length } } });
+  await using older = await embedRaftNode({ ...options, machine: release("x".repeat(2 ** 21)) });
+  await older.commands.size();
+  await expect.poll(() => older.node.status().snapshotIndex).toBeGreaterThan(1n);
+  await older.close();
+  await using newer = await embedRaftNode({ ...options, machine: release("") });
+  expect(await newer.commands.size()).toBe(2 ** 21);
+});
+
 test("machine must be a defined machine, and excludes stateMachine", async () => {
   const start = (options: object) =>
     Reflect.apply(embedRaftNode, undefined, [{ ...hostOptions(), ...options }]);

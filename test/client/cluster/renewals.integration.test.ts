@@ -9,6 +9,9 @@ import { FailoverTransport } from "../../../src/client/cluster/failover-transpor
 import { remoteDatabase } from "../../../src/client/database/remote-database.js";
 import { connectDatabase } from "../../../src/client.js";
 import { DatabaseService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { SYSTEM_HOLDER_CLOCK } from "../../../src/protocol/leases/lease-holder.js";
+import type { LeaseSource } from "../../../src/protocol/leases/lease-source.js";
+import { RenewalBatches } from "../../../src/protocol/leases/renewal-batches.js";
 import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
 import { type machine, TTL_MS } from "../../machine/leases/workers.js";
 import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
@@ -46,6 +49,14 @@ test("a holder sends no probes while its node responds, and keeps its lease when
   frozen = "leader:1";
   await vi.advanceTimersByTimeAsync(2 * TTL_MS);
   expect(lease.remainingMs).toBeGreaterThan(TTL_MS / 2);
+});
+
+test("a batch of renewals may take as long as its most patient holder waits", async () => {
+  const { signal } = new AbortController();
+  const renewBatch = vi.fn<LeaseSource["renewBatch"]>(async (leases) => leases.map(() => TTL_MS));
+  const batches = new RenewalBatches(Object({ clock: SYSTEM_HOLDER_CLOCK, renewBatch }));
+  await Promise.all([100, 9_000, 300].map((ms, key) => batches.renew({ key, epoch: 1n }, ms, signal)));
+  expect(renewBatch.mock.calls.map(([, { deadlineMs }]) => deadlineMs)).toEqual([9_000]);
 });
 
 test("a renewal succeeds while the node does not read the stream of the client's other calls", async () => {

@@ -3,7 +3,7 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { viewStore } from "../../../src/client.js";
 import { LiveView, type ViewSource } from "../../../src/protocol/views/live-view.js";
-import { rowsFromText } from "../../../src/protocol/views/view-stream.js";
+import { type CopiedRow, rowsFromText } from "../../../src/protocol/views/view-stream.js";
 import type { ViewOptions, ViewUpdate } from "../../../src/protocol/views/view-types.js";
 import { systemClock } from "../../../src/util/system-clock.js";
 
@@ -24,9 +24,10 @@ async function scriptedView(options?: ViewOptions) {
     follow,
     warn,
   };
-  const send = (lines: readonly string[], flags: Partial<ViewUpdate> = {}): void => {
+  const send = (lines: readonly string[], flags: Partial<ViewUpdate> = {}): CopiedRow[] => {
     const rows = rowsFromText(lines.map((line) => `${line.replaceAll(" ", "\t")}\n`).join(""), TABLES);
     follow.mock.lastCall?.[0]({ reset: false, isComplete: true, index: 1n, tables: TABLES, ...flags, rows });
+    return rows;
   };
   const opening = LiveView.open("all", source, options);
   send(["a 1 10", "b 1 10"], { reset: true });
@@ -103,6 +104,17 @@ test("rows that wait for the end of a change count against maxBytes, each of the
   expect(getSnapshot().error).toBeUndefined();
   for (let n = 0; n < 20; n += 1) send([`a ${n} 0`], { isComplete: false });
   expect(getSnapshot().error).toMatchObject({ code: "tooLarge" });
+});
+
+test("an update does no work for the rows of earlier changes that have come in parts", async () => {
+  const { view, send } = await scriptedView();
+  const [early] = send(["a 2 20"], { isComplete: false });
+  send(["a 3 30"]);
+  const readKey = vi.fn(() => 2);
+  Object.defineProperty(early, "key", { get: readKey });
+  for (let n = 0; n < 20; n += 1) send([`b ${n} 0`], { isComplete: n % 2 === 1 });
+  expect(readKey).toHaveBeenCalledTimes(0);
+  expect(TABLES.map((name) => view.tables[name]?.size)).toEqual([3, 20]);
 });
 
 test("a table is no plain object, which MobX would copy, but can still be spread", async () => {

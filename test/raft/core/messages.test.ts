@@ -13,6 +13,7 @@ import {
   SnapshotMetadataSchema,
   SnapshotSchema,
 } from "../../../src/gen/eraftpb_pb.js";
+import { decodeMessage, encodeMessage, MessageInvalid } from "../../../src/raft/core/index.js";
 import {
   copyConfState,
   copyMessage,
@@ -220,4 +221,19 @@ test("limitSize cuts a list at the limit but keeps at least one entry", () => {
   for (const maxBytes of [3 * size, Number.POSITIVE_INFINITY])
     expect(limitSize(entries, maxBytes)).toBe(entries);
   expect(limitSize([], 0)).toEqual([]);
+});
+
+test("a decoded message shares no memory with its bytes, and drops the fields of later versions", () => {
+  const message = newMessage(MessageType.MsgAppend, 2n, { entries: [newNormalEntry(1n, 1n, filled(3))] });
+  const unknownField = [0xf8, 0x07, 1];
+  const received = Uint8Array.of(...encodeMessage(message), ...unknownField);
+  const decoded = decodeMessage(received);
+  received.fill(0);
+  expect(encodeMessage(decoded)).toEqual(toBinary(MessageSchema, message));
+});
+
+test("bytes that are cut off, and a field that is out of range, make a message invalid", () => {
+  const whole = encodeMessage(newMessage(MessageType.MsgAppend, 2n));
+  expect(() => decodeMessage(whole.subarray(0, -1))).toThrow(MessageInvalid);
+  expect(() => encodeMessage(newMessage(MessageType.MsgAppend, -1n))).toThrow(MessageInvalid);
 });

@@ -106,6 +106,15 @@ test.each([
   expect(warnings).toEqual([expect.stringContaining("a:1 is forming the cluster")]);
 });
 
+test("a node that was added, and that its leader no longer calls, says how to add it again", async () => {
+  const { node, pass } = await start(["a:1", "b:1"], async (address) =>
+    other({ address, hasData: true, leaderAddress: "a:1" }),
+  );
+  vi.spyOn(node, "term", "get").mockReturnValue(2n);
+  await pass(2);
+  expect(node.waitingFor).toMatch(/a:1 has stopped calling this node; if it was removed, delete/);
+});
+
 test.each([
   ["reports an unlisted voter that refuses connections", new Error("connection refused"), 1],
   ["does not report an unlisted voter that runs with `members`", new DiscoveryNotServed(), 0],

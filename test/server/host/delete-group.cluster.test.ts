@@ -3,9 +3,11 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { expect, test } from "vitest";
+import { Code, ConnectError } from "@connectrpc/connect";
+import { expect, test, vi } from "vitest";
 import { GroupDeletionSchema } from "../../../src/gen/service_pb.js";
 import { deletedGroups, mergeDeletions } from "../../../src/server/host/directory/entries.js";
+import { GroupDeletions } from "../../../src/server/host/group-deletions.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { byId, createEverywhere, membersOf, start, startHosts, type TestHost } from "./hosts.js";
 
@@ -62,6 +64,21 @@ test("group delete needs the cluster's id, also deletes a replica that is being 
   ]);
   expect([idsOn(first), idsOn(second)]).toEqual([[8n], []]);
   expect((await run("7", "--confirm", "broker", "--json")).lines).toEqual(['{"group":"7","pending":[]}']);
+});
+
+test("group delete says whether a call that has failed may have deleted the group", async () => {
+  const { host, at } = byId(await startHosts(1), 1n);
+  await host.createGroup({ id: 7, members: [at] });
+  const deletion = vi.spyOn(GroupDeletions.prototype, "delete");
+  for (const [code, status, says] of [
+    [Code.Unimplemented, 1, /node 1 runs an older version/],
+    [Code.PermissionDenied, 1, /no deletion$/],
+    [Code.Internal, 5, /no deletion; the group may be deleted/],
+  ] as const) {
+    deletion.mockRejectedValue(new ConnectError("no deletion", code));
+    const ended = await runInProcess("group", "delete", "7", "--confirm", "broker", "-e", at.address);
+    expect([ended.status, ended.notes]).toEqual([status, expect.stringMatching(says)]);
+  }
 });
 
 test("copies of the deletions merge to the same newest records in any order", () => {

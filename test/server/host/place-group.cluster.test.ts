@@ -5,7 +5,7 @@ import { runHostOperation } from "../../../src/admin/hosts/executor.js";
 import { firstEntry } from "../../../src/server/host/directory/directory.js";
 import { initialMembers } from "../../../src/server/host/directory/entries.js";
 import { addressesFor } from "../../support/nodes.js";
-import { byId, SHARD, start, type TestHost, textOf } from "./hosts.js";
+import { byId, SHARD, start, startHosts, type TestHost, textOf } from "./hosts.js";
 
 const FAST = { ...SHARD, tickIntervalMs: 50 };
 const ZONES = ["a", "a", "b", "c"];
@@ -108,4 +108,13 @@ test("new groups spread evenly over the processes", () => {
   const placed = Array.from({ length: 1_000 }, (_, id) => initialMembers(BigInt(id), 3, entries)).flat();
   for (const { id } of entries)
     expect(Math.abs(placed.filter((member) => member === id).length - 600)).toBeLessThan(60);
+});
+
+test("an operation on hosts that are down fails as unreachable, and names the address", async () => {
+  const { host, at } = byId(await startHosts(1), 1n);
+  await host.close();
+  await expect(runHostOperation({ type: "rebalance" }, { endpoints: [at.address] })).rejects.toMatchObject({
+    reason: "unreachable",
+    message: expect.stringContaining(at.address),
+  });
 });

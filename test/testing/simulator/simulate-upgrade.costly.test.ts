@@ -3,6 +3,7 @@
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { defineDurableMachine, defineMachine, type Machine, table } from "../../../src/machine/index.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import { simulate } from "../../../src/testing.js";
 import {
   broken,
@@ -20,6 +21,7 @@ function upgrade(upgradeFrom: Machine, machine: Machine) {
   return simulate({
     machine,
     upgradeFrom,
+    logger: SILENT,
     seeds: 1,
     steps: 10,
     workload: ({ node, random }) =>

@@ -8,6 +8,7 @@ import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { defineDurableMachine, defineMachine, table } from "../../../src/machine/index.js";
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { Command, StateMachine, StateMachineSnapshot } from "../../../src/raft/runtime/ports.js";
 import { intercept } from "../../../src/testing/cluster/intercept.js";
 import {
@@ -214,6 +215,7 @@ describe("typed machines", () => {
   ) =>
     simulate({
       machine: account,
+      logger: SILENT,
       seeds: [4],
       steps: 20,
       workload: ({ node, step }) => node.commands.withdraw(amount(step)),

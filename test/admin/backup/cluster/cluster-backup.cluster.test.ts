@@ -76,6 +76,9 @@ test("the CLI saves groups from several processes and restores them on new ones"
   expect(readdirSync(dirname(backup))).toEqual(["backup"]);
   expect(await snapshot("verify", backup)).toMatch(/^0: valid: 3 groups/);
   expect(await snapshot("status", backup)).toMatch(/^0: cluster +shards\n.*\n.*\ngroups +1, 2, 3$/);
+  const { lines } = await runInProcess("snapshot", "verify", backup, "--json");
+  const groups = ["1", "2", "3"].map((id) => ({ id, index: expect.stringMatching(/^\d+$/) }));
+  expect(JSON.parse(lines.join())).toMatchObject({ file: backup, clusterId: "shards", groups, sound: true });
 
   const addresses = await addressesFor(2);
   const members = ["--members", addresses.map(({ id, address }) => `${id}=${address}`).join()];

@@ -11,6 +11,7 @@ import {
   restoreGroups,
   verifyBackup,
 } from "../../../../src/admin/backup/backups.js";
+import { runInProcess } from "../../../cli/recorded-output.js";
 import {
   COMPACTED,
   connect,
@@ -129,6 +130,17 @@ describe("a restored etcd snapshot", () => {
     const bytes = recorded("3.6.db");
     expect(await stateOf(2n, bytes.subarray(0, -32))).toEqual(await stateOf(1n, bytes));
   });
+});
+
+test("snapshot status describes an etcd snapshot", async () => {
+  const { lines } = await runInProcess("snapshot", "status", fileOf(recorded("3.7.db")));
+  expect(lines.slice(0, 5)).toEqual([
+    "source    etcd 3.7.0",
+    `as of     entry 51, revision ${LAST_REVISION}`,
+    "holds     55 keys, 3 leases, 3 users, 2 roles",
+    "auth      enabled",
+    `history   from revision ${COMPACTED + 1n}`,
+  ]);
 });
 
 describe("dry runs and rejected restores", () => {

@@ -58,6 +58,19 @@ test("a change during a leadership transfer is dropped and can be retried", asyn
   await group.stop();
 });
 
+test("a handover that gives up does not end a transfer for which another call waits", async () => {
+  const { group, leader, followers } = await settledGroup();
+  const releases = followers.map(holdDisk);
+  leader.node.propose(Uint8Array.of(1)).catch(() => {});
+  await group.clock.settle();
+  const transfer = leader.node.transferLeadership(undefined, { deadlineMs: ELECTION_MS / 2 });
+  const removal = leader.node.removeNode(leader.id, { handOver: true, deadlineMs: ELECTION_MS / 4 });
+  expect(await resultOf(group, codeOf(removal))).toBe("deadlineExceeded");
+  for (const release of releases) release();
+  expect(await resultOf(group, transfer)).toBe(group.leader()?.id);
+  await group.stop();
+});
+
 test("a new leader that is still applying honours aborts and refuses invalid changes", async () => {
   const { group, leader, follower } = await settledGroup();
   const release = holdMachine(follower);

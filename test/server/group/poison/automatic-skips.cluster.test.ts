@@ -1,14 +1,18 @@
 // Typed commands that overflow the stack on every replica: when a group skips them by itself, and when it must not.
 
-import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import fs, { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { recoverNode } from "../../../../src/admin/recovery/recover-node.js";
 import { RaftAdminService, SkipEntryStepRequest_Step as Step } from "../../../../src/gen/service_pb.js";
 import { defineDurableMachine, defineMachine, type EmbeddedReplica, table } from "../../../../src/index.js";
+import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";
+import { AppliedMark, readAppliedMark } from "../../../../src/server/group/poison/applied-mark.js";
 import { createToken, tokenLines } from "../../../../src/server/services/access/access-tokens.js";
+import { systemClock } from "../../../../src/util/system-clock.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { dialerOf } from "../../../support/client.js";
 import { addressesFor, startHost, startNode, type TestAddress } from "../../../support/nodes.js";
@@ -234,6 +238,24 @@ test.each<[string, (file: string) => void]>([
   }
   await member.start(DEEP);
   await expectCount([member], 2);
+});
+
+test("a mark that a full disk has not taken proves nothing at the next start", () => {
+  const folder = temporaryFolder();
+  const open = (lastIndex: bigint) => new AppliedMark(folder, lastIndex, systemClock, SILENT);
+  const mark = open(0n);
+  mark.raise(5n);
+  const write = vi.spyOn(fs, "writeSync").mockImplementationOnce(() => expect.fail("ENOSPC"));
+  onTestFinished(() => {
+    write.mockRestore();
+    syncBuiltinESMExports();
+  });
+  syncBuiltinESMExports();
+  mark.raise(6n);
+  expect(open(6n).excludes(6n)).toBe(false);
+  mark.raise(7n);
+  mark.close();
+  expect(readAppliedMark(folder)).toBe(7n);
 });
 
 test("after a recovery, only an operator skips a command that the lost member may have acknowledged", async () => {
