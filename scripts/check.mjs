@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { checkLastRelease } from "./last-release.mjs";
 import { versionsOf, withNewestConnect, withNewestNode } from "./newest.mjs";
-import { CHECKOUT, runTool } from "./run-tool.mjs";
+import { CHECKOUT, runProgram, runTool } from "./run-tool.mjs";
 import { STATIC_CHECKS } from "./static-checks.mjs";
 import { REPORT_FLAGS, readTestReport } from "./test-report.mjs";
 
@@ -58,6 +58,7 @@ const STEPS = [
     run: (backgroundLog) => runTests(name, backgroundLog),
   })),
   stepOf("release", "release", checkLastRelease),
+  { ...stepOf("site", "site", buildSite), beside: "release" },
 ];
 const NAMES = [...new Set(STEPS.map(({ name }) => name))];
 
@@ -186,8 +187,8 @@ function verdictOf({ passed, skipped, failures }) {
 
 /** `check` returns whether it has passed, or "skipped". It counts in the totals only if it has not passed. */
 function stepOf(name, title, check) {
-  const run = async () => {
-    const result = await check(scratch);
+  const run = async (backgroundLog) => {
+    const result = await check(scratch, backgroundLog);
     return {
       passed: 0,
       skipped: result === "skipped" ? 1 : 0,
@@ -195,6 +196,10 @@ function stepOf(name, title, check) {
     };
   };
   return { name, title, run };
+}
+
+function buildSite(_, backgroundLog) {
+  return runProgram(process.env.npm_execpath, ["run", "site"], { backgroundLog });
 }
 
 /** Runs the command of the step's npm script, with a report for the summary. */

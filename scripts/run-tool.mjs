@@ -17,14 +17,17 @@ export const CHECKOUT = {
 /** A tool in the background yields to the others, but still gets enough of two busy cores to meet its timeouts. */
 const BACKGROUND_NICENESS = 5;
 
-/**
- * Returns whether the tool has succeeded. `script` is its path in node_modules. With `backgroundLog`, the tool writes to that
- * file, and has a lower priority.
- */
-export async function runTool(script, args, { setup = CHECKOUT, cwd = setup.folder, backgroundLog } = {}) {
+/** Like `runProgram`, for a tool's path in node_modules. */
+export function runTool(script, args, options = {}) {
+  const { folder } = options.setup ?? CHECKOUT;
+  return runProgram(join(folder, "node_modules", script), args, options);
+}
+
+/** Returns whether the program for Node.js has succeeded. With `backgroundLog`, it writes to that file, and has a lower priority. */
+export async function runProgram(file, args, { setup = CHECKOUT, cwd = setup.folder, backgroundLog } = {}) {
   const modules = join(setup.folder, "node_modules");
   const output = backgroundLog === undefined ? "inherit" : openSync(backgroundLog, "w");
-  const child = spawn(setup.node, [join(modules, script), ...args], {
+  const child = spawn(setup.node, [file, ...args], {
     cwd,
     stdio: ["ignore", output, output],
     // The compiler is written in Go, and is faster if it collects garbage less often.

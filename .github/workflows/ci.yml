@@ -58,7 +58,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [smoke rpc archive, test-newest browser, cluster, e2e, long, search, release]
+        steps: [smoke rpc archive, test-newest browser, cluster, e2e, long, search, release site]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -74,18 +74,3 @@ jobs:
       - run: .ci/run ${{ matrix.steps }}
         env:
           CHROMIUM: /usr/bin/google-chrome
-
-  site:
-    name: Site
-    runs-on: ubuntu-latest
-    timeout-minutes: 15
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: lts/*
-          cache: npm
-      - run: npm ci
-      - run: npm run site
