@@ -1,6 +1,6 @@
-// Eight test projects, which Vitest runs in sequence. A file's suffix selects its project: `NAME.cluster.test.ts` belongs to `cluster`,
-// and a plain `NAME.test.ts` to `unit`. `npm test` runs the first two, and `npm run check` all. There are few workers, because each
-// one compiles the sources again, and because real nodes tick and poll: the longer a test waits for a core, the more work it causes.
+// Eight test projects, which Vitest runs in sequence. A file's suffix selects its project, as test/README.md describes.
+// `npm test` runs the first two, and `npm run check` all. There are few workers, because each one compiles the sources again,
+// and because real nodes tick and poll: the longer a test waits for a core, the more work it causes.
 
 import { fileURLToPath } from "node:url";
 import { defineConfig, type Plugin } from "vitest/config";
@@ -113,20 +113,13 @@ export default defineConfig({
       reportOnFailure: true,
     },
     projects: inThisOrder(
-      // Simulated clocks, disks and networks.
       { ...IN_PROCESS, name: "unit", maxWorkers: 2 },
-      // Components on real disks and sockets.
       { ...BUILT, ...IN_PROCESS, name: "integration", maxWorkers: 3 },
-      // Unit tests that render pages, collect garbage or run large models.
       { globalSetup: BUILT.globalSetup, ...IN_PROCESS, name: "costly", maxWorkers: 2 },
-      // Tests that start real nodes, or repeat a costly task many times.
       { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 3 },
-      // The command and the examples as processes.
       { ...BUILT, name: "e2e", maxWorkers: 2 },
       { ...BUILT, name: "browser", isolate: false, maxWorkers: 2 },
-      // Slow tests with real processes and disks.
       { ...BUILT, name: "long", maxWorkers: 2 },
-      // Short runs of the searches on simulated time, and the manual's own tests.
       { ...BUILT, name: "search", execArgv: CHEAP_GC, maxWorkers: 2 },
     ),
   },

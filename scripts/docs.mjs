@@ -47,7 +47,7 @@ const TABLES = {
 };
 /** The only pages that may link to the repository's code. The package leaves them out, so no other page may link to them. */
 const CODE_PAGES = ["docs/internals/architecture.md", "docs/internals/automatic-actions.md"];
-const CODE = /^(src|test|scripts|api|bench)(\/|$)/;
+const CODE = /^(?!test\/README\.md$)(src|test|scripts|api|bench)(\/|$)/;
 
 function read(path) {
   return readFileSync(join(root, path), "utf8");

@@ -60,7 +60,7 @@ test("the package has the pages that its docs link to, and no build files", () =
   );
   expect(missing).toEqual([]);
   const known =
-    /^(dist\/.+\.(js|d\.c?ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(docs|deploy|proto|examples)\/.+|[A-Z]+(\.md)?|package\.json)$/;
+    /^(dist\/.+\.(js|d\.c?ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(docs|deploy|proto|examples)\/.+|test\/README\.md|[A-Z]+(\.md)?|package\.json)$/;
   expect(packed.filter((path) => !known.test(path))).toEqual([]);
 });
 
