@@ -4,7 +4,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { GroupDeletionSchema } from "../../../src/gen/service_pb.js";
 import { deletedGroups, mergeDeletions } from "../../../src/server/host/directory/entries.js";
 import { GroupDeletions } from "../../../src/server/host/group-deletions.js";
@@ -70,6 +70,7 @@ test("group delete says whether a call that has failed may have deleted the grou
   const { host, at } = byId(await startHosts(1), 1n);
   await host.createGroup({ id: 7, members: [at] });
   const deletion = vi.spyOn(GroupDeletions.prototype, "delete");
+  onTestFinished(() => deletion.mockRestore());
   for (const [code, status, says] of [
     [Code.Unimplemented, 1, /node 1 runs an older version/],
     [Code.PermissionDenied, 1, /no deletion$/],

@@ -174,7 +174,7 @@ test("each group's state depends only on its own history", async () => {
 test("bootstrapping a group keeps its earlier vote", async () => {
   const [at, other] = await addressesFor(2);
   const dataDir = temporaryFolder();
-  const logs = await GroupLogs.open({ dir: join(dataDir, "log"), clusterId: "history", nodeId: at.id });
+  const logs = await GroupLogs.open({ dir: join(dataDir, "log"), clusterId: "test", nodeId: at.id });
   const log = await logs.openGroup(7n, { snapshots: await SnapshotFiles.open(join(dataDir, "none")) });
   await log.append({ snapshot: undefined, entries: [], hardState: newHardState(5n, 2n, 0n), mustSync: true });
   await logs.close();
