@@ -45,7 +45,7 @@ const TEST_STEPS = {
   browser: { script: "test:browser", prepare: newestConnect, mayAllSkip: !process.env.CHROMIUM },
   // The image runs the newest Node.js with the Connect of the lock file, which the released command has bundled.
   long: { script: "test:long", prepare: newestNode },
-  search: { script: "test:search", prepare: newestNode, beside: "e2e" },
+  search: { script: "test:search", prepare: newestNode, beside: "cluster" },
 };
 
 /** `run` resolves with the numbers of passed and skipped tests, and a description of each failure. */
