@@ -58,7 +58,7 @@ test("a client writes nothing to a rehearsal at its only address, but follows th
 });
 
 test("a node that was restored from a snapshot of etcd tells clients that it is a rehearsal", async () => {
-  const file = fileURLToPath(new URL("../../admin/backup/etcd/snapshots/empty.db.gz", import.meta.url));
+  const file = fileURLToPath(new URL("../../store/etcd/snapshots/empty.db.gz", import.meta.url));
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.stopNode(1n);
   const dataDir = cluster.dataDir(1n);

@@ -1,4 +1,4 @@
-// Records the files in test/admin/backup/etcd/snapshots: snapshots of the etcd in the PATH, and what that etcd returned to its clients.
+// Records the files in test/store/etcd/snapshots: snapshots of the etcd in the PATH, and what that etcd returned to its clients.
 
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";

@@ -30,7 +30,7 @@ const PAGE_BYTES = 4096;
 const LAST_REVISION = 25n;
 
 function recorded(name: string): Buffer {
-  return gunzipSync(readFileSync(new URL(`./snapshots/${name}.gz`, import.meta.url)));
+  return gunzipSync(readFileSync(new URL(`../../../store/etcd/snapshots/${name}.gz`, import.meta.url)));
 }
 
 function fileOf(bytes: Buffer): string {
