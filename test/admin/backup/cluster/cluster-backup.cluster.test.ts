@@ -19,7 +19,7 @@ import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../../../server/host/shards.js";
 import { transportTo } from "../../../support/calls.js";
-import { addressesFor } from "../../../support/nodes.js";
+import { addressesFor, startGroup } from "../../../support/nodes.js";
 import { freePorts } from "../../../support/ports.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 
@@ -150,6 +150,20 @@ test("through a tunnel, the groups of its node are saved, and other commands say
     ]);
   }
   expect(await restoredWords(backup)).toEqual([["one"]]);
+});
+
+test("no group is saved from another cluster at the members' addresses", async () => {
+  const { only, backup } = await smallCluster();
+  await create([only], 0, ["own"]);
+  const { members } = await startGroup(1);
+  const { dial } = ConnectDialer.prototype;
+  const dialled = vi.spyOn(ConnectDialer.prototype, "dial");
+  onTestFinished(() => dialled.mockRestore());
+  dialled.mockImplementation(function (this: ConnectDialer, address) {
+    return dial.call(this, address === "tunnel:1" ? only.at.address : (members[0]?.address ?? ""));
+  });
+  const access = { endpoints: "tunnel:1", deadlineMs: 1_000 };
+  await expect(saveClusterBackup(access, backup, { except: [1, 5] })).rejects.toThrow(/group 0: .*cluster/);
 });
 
 test("an interrupted backup resumes, and saves a group again if it has split since", async () => {
