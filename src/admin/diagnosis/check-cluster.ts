@@ -20,6 +20,7 @@ import {
   presenceOfMembers,
 } from "./check-identity.js";
 import {
+  awaitsAllMembers,
   checkForming,
   checkOccupant,
   checkSuccessor,
@@ -65,7 +66,8 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
   if (mixed !== undefined) return [mixed];
   const membership = newestMembership(responses);
   const { members } = membership;
-  if (members.length === 0 && usesAddresses(responses)) return checkForming([...responses, ...failures]);
+  const isForming = members.length === 0 || responses.every(({ metrics }) => awaitsAllMembers(metrics));
+  if (isForming && usesAddresses(responses)) return checkForming([...responses, ...failures]);
   // Writes depend only on voters, so `doctor --wait-ms` does not wait for other members.
   const voters = new Set(members.filter(({ learner }) => !learner).map(({ id }) => id));
   const presence = presenceOfMembers(results, members);

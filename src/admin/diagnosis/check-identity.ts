@@ -36,7 +36,10 @@ function describeWrites(cluster: readonly NodeResponse[]): string {
   if (nodes.some(({ identity }) => identity?.manyGroups))
     return "has its own writes in the groups that `status` lists for its endpoints";
   const { commit, term } = nodes.reduce((newest, node) => (node.commit > newest.commit ? node : newest));
-  if (commit <= BOOTSTRAP_INDEX) return "reports no writes";
+  // A stored commit index can lag. Only the entry after the bootstrap is sure to be a leader's empty one.
+  const hasEntries = nodes.some(({ lastIndex }) => lastIndex > BOOTSTRAP_INDEX + 1n);
+  if (commit <= BOOTSTRAP_INDEX)
+    return hasEntries ? "reports no commit, but its log may have acknowledged writes" : "reports no writes";
   const isRestored = nodes.some(({ identity }) => identity?.restoredFrom || identity?.rehearsal);
   const origin = isRestored ? "began with a backup, " : "";
   const hasLeader = nodes.some(({ leaderId }) => leaderId !== 0n);

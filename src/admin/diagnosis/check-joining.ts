@@ -18,7 +18,12 @@ export function isListed(endpoint: string, responses: readonly NodeResponse[]): 
   );
 }
 
-/** Describes nodes of which none has a membership. Other checks have nothing to say about them. */
+/** Whether a node has restarted before its first commit. It then needs all members, so no advice about a majority helps it. */
+export function awaitsAllMembers({ commit, waitingFor }: MetricsResponse): boolean {
+  return waitingFor !== undefined && commit === BOOTSTRAP_INDEX;
+}
+
+/** Describes nodes of which none takes part in a cluster yet. Other checks have nothing to say about them. */
 export function checkForming(results: readonly NodeResult[]): Finding[] {
   const advice = remedy("awaitForming");
   return results.map((result) =>
@@ -40,17 +45,11 @@ export function checkForming(results: readonly NodeResult[]): Finding[] {
 
 /** A node that joins passes, so that `doctor --wait-ms` waits until it votes. */
 export function checkWaiting(responses: readonly NodeResponse[], hasMajority: boolean): Finding[] {
-  return responses.flatMap(({ metrics: { id, commit, waitingFor } }) => {
-    if (waitingFor === undefined) return [];
-    // A node that has restarted before its first commit needs all members, so no advice about a majority helps it.
-    if (commit === BOOTSTRAP_INDEX)
-      return passing("joining", `node ${id}`, waitingFor, remedy("awaitForming"));
-    return passing(
-      "joining",
-      `node ${id}`,
-      waitingFor,
-      remedy(hasMajority ? "awaitJoining" : "restoreMajority"),
-    );
+  const usual = hasMajority ? "awaitJoining" : "restoreMajority";
+  return responses.flatMap(({ metrics }) => {
+    if (metrics.waitingFor === undefined) return [];
+    const advice = remedy(awaitsAllMembers(metrics) ? "awaitForming" : usual);
+    return passing("joining", `node ${metrics.id}`, metrics.waitingFor, advice);
   });
 }
 

@@ -23,7 +23,7 @@ export interface LostMembers {
 
 export const ADDRESS_REMEDIES = {
   awaitForming: {
-    when: "nodes with `addresses` belong to no cluster yet",
+    when: "nodes with `addresses` belong to no cluster yet, or wait for all members after a restart",
     see: "operate/members.md#while-a-node-waits",
     options: () => [
       option`start every listed node with the same addresses and cluster id, and ${CHECK_AGAIN}`,

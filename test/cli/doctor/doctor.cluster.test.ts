@@ -52,6 +52,7 @@ describe("nodes with addresses", () => {
     applied: 0n,
     waitingFor: "it waits",
   };
+  const restarted = { commit: 1n, waitingFor: "it waits" };
   const alone = { membership: { members: members([1n]), index: 9n } };
   const learning = { membership: { members: members([1n], [2n]), index: 9n } };
   const [first, second] = [listed(1n, "h:1"), listed(2n, "h:2")];
@@ -63,8 +64,13 @@ describe("nodes with addresses", () => {
     ],
     [
       "a member has restarted before its first commit",
-      [first, listed(2n, "h:2", { commit: 1n, waitingFor: "it waits" }), silent(3n)],
+      [first, listed(2n, "h:2", restarted), silent(3n)],
       ["problem node 3 startListed", "passing node 2 awaitForming", "warning cluster startVoters"],
+    ],
+    [
+      "a majority has restarted before its first commit",
+      [listed(1n, "h:1", restarted), listed(2n, "h:2", restarted), silent(3n)],
+      ["problem node 1 awaitForming", "problem node 2 awaitForming", "problem h:3 awaitForming"],
     ],
     [
       "a member is down",
@@ -362,6 +368,18 @@ describe("cluster findings", () => {
       [
         /cluster 1 has its own writes up to index 5000 .* cluster 2 began with a backup, .* index 40 .* no leader/,
       ],
+    ],
+    [
+      "one of two clusters has entries that it may have acknowledged",
+      [2n, 3n].map((lastIndex) =>
+        response(lastIndex, {
+          identity: create(NodeIdentitySchema, { folders: `1;${lastIndex}=001122334455667${lastIndex}.5` }),
+          membership: { members: members([lastIndex]) },
+          commit: 1n,
+          lastIndex,
+        }),
+      ),
+      [/cluster 1 reports no writes; cluster 2 .*may have acknowledged writes/],
     ],
     [
       "a running node is not a member",
