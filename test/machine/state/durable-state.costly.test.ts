@@ -1,6 +1,7 @@
 import { copyFileSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
+import { open } from "lmdb";
 import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { ChangeHistory } from "../../../src/machine/feed/change-history.js";
@@ -20,6 +21,7 @@ import { type FilePin, MovingPin } from "../../../src/machine/state/moving-pin.j
 import type { KeyPart } from "../../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { Logger } from "../../../src/raft/runtime/ports.js";
+import { rowChecksum } from "../../../src/raft/storage/state/row-checksum.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { applyEntry, copyState, inChunks, snapshotOf, standalone } from "../support.js";
@@ -283,6 +285,17 @@ test("the file reuses its pages after lmdb has thrown in a scan", async () => {
     await store.write([["t", value]], index);
   }
   expect(statSync(join(dir, FILE)).size).toBeLessThan(10 * value.length);
+});
+
+test("a file of a later format is refused, with the advice to start a newer version", async () => {
+  const dir = temporaryFolder();
+  const text = Buffer.from(JSON.stringify({ format: 2, appliedIndex: "7" }));
+  const checksum = Buffer.alloc(4);
+  checksum.writeUInt32BE(rowChecksum("about", text));
+  const file = open(join(dir, FILE), { keyEncoding: "binary", encoding: "binary", overlappingSync: false });
+  await file.put(Buffer.from("about"), Buffer.concat([text, checksum]));
+  await file.close();
+  await expect(LmdbRecordStore.open(dir)).rejects.toThrow(/has format 2.*newer version/s);
 });
 
 test("commands that add no row still wait for a write that hangs", async () => {

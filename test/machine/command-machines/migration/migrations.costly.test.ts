@@ -144,6 +144,23 @@ test("after a migration has thrown, the cluster keeps serving and can be rolled 
   for (const id of [1, 2, 3]) expect(await (await cluster.downgrade(id)).queries.balance("ada")).toBe(10);
 });
 
+test("a migration that throws only on a follower stops that node, and names the likely causes", async () => {
+  let failingRuns = 0;
+  const machine = inTables((balance) => {
+    if (failingRuns-- > 0) throw new Error("too deep");
+    return balance * 100;
+  });
+  await using cluster = await testCluster({ machine, upgradeFrom: first, logger: SILENT });
+  await cluster.node(1).commands.deposit(deposit);
+  const follower = cluster.nodes.find(({ raft }) => !raft.isLeader)?.id ?? 0;
+  await upgradeAll(cluster);
+  cluster.partition([follower]);
+  await cluster.until(() => versions(cluster).filter((version) => version === 2).length === 2);
+  failingRuns = 1;
+  cluster.heal();
+  await expect(cluster.tick(100)).rejects.toThrow(/too deep. It succeeded on the leader/);
+});
+
 test.each(["restart", "downgrade"] as const)(
   "the %s of any node during the leader's run loses no command",
   async (fault) => {
