@@ -277,6 +277,16 @@ test("a stream has one deletion for a row that has come and gone since its last 
   expect((await nextOf(updates)).rows).toMatchObject([{ key: keyOf(1), deleted: true }]);
 });
 
+test("a stream gets changes that lie between many of another view", async () => {
+  const { leader, write } = await start();
+  const [rare, busy] = [leader.views.ofOwner.updates(7), leader.views.ofOwner.updates(8)];
+  await Promise.all([rare.next(), busy.next()]);
+  for (const round of [0, 100, 200])
+    await write(...Array.from({ length: 40 }, (_, n): Write => [round + n, { owner: n === 20 ? 7 : 8 }]));
+  expect((await nextOf(rare)).rows.map(({ key }) => key)).toEqual([20, 120, 220].map(keyOf));
+  expect((await nextOf(busy)).rows).toHaveLength(117);
+});
+
 test("a snapshot makes a stream load again", async () => {
   const { cluster, leader, follower, isolate, write } = await start();
   await write([1, { owner: 7 }]);
