@@ -83,6 +83,8 @@ export async function standalone<Types extends MachineTypes>(
     format,
     /** The clocks of the other members. By default, there is one that agrees with `timeMs`. */
     clocks: undefined as readonly (number | undefined)[] | undefined,
+    /** If it is set, the other members respond to no survey. */
+    isSurveyHanging: false,
     /** Stands for the round trip of a linearizable read. */
     confirmRead: async (): Promise<void> => {},
     apply: async (data: Uint8Array): ReturnType<typeof applyEntry> => {
@@ -121,10 +123,12 @@ export async function standalone<Types extends MachineTypes>(
         bits >>= 8;
         return byte / 256;
       },
-      surveyMembers: async () =>
-        (world.clocks ?? [world.timeMs]).map((wallClockMs) =>
+      surveyMembers: async () => {
+        if (world.isSurveyHanging) await never;
+        return (world.clocks ?? [world.timeMs]).map((wallClockMs) =>
           wallClockMs === undefined ? undefined : { wallClockMs, format: world.format },
-        ),
+        );
+      },
       write: (data) => (isSetup(data) ? setUp(data) : world.write(data)),
       read: (reader) => world.confirmRead().then(reader),
     });

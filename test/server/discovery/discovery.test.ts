@@ -77,6 +77,13 @@ test("a founder waits as long as its own address sometimes leads to another empt
   expect(node.membership.voters).toEqual([1n]);
 });
 
+test("a founder that cannot call its own address waits if a caller advertises it", async () => {
+  const { node, discovery, pass } = await start(["b:1"], () => new Promise(() => {}));
+  discovery.meet(other({ address: "b:1", empty: true }));
+  await pass(4);
+  expect([node.membership.voters, node.waitingFor]).toEqual([[], expect.stringContaining("same address")]);
+});
+
 test("a founder that has outlasted a node with data at its address forms no cluster, and says how to start over", async () => {
   let isReplaced = false;
   const { node, warnings, pass } = await start(["b:1"], async (address, own) =>

@@ -299,13 +299,14 @@ test("the newer methods of a Map or Set change the state, and are rolled back", 
   await expect(released.commands.change(true)).rejects.toMatchObject({ name: "CommandFailed" });
 });
 
-test("in format 1, a new Map that is built from the state holds the state's own objects", async () => {
+test("in format 1, a new Map or Set that is built from the state holds the state's own objects", async () => {
   const machine = defineMachine({
-    initial: { all: [{ n: 1 }], byName: new Map<string, { n: number }>() },
+    initial: { all: [{ n: 1 }], byName: new Map<string, { n: number }>(), chosen: new Set<{ n: number }>() },
     commands: {
       index: {
         apply(state) {
           state.byName = new Map(state.all.map((item) => ["first", item]));
+          state.chosen = new Set(state.all);
         },
       },
     },
@@ -313,6 +314,7 @@ test("in format 1, a new Map that is built from the state holds the state's own 
   const { commands, stateMachine } = await standalone(machine, { format: 1 });
   await commands.index();
   expect(stateMachine.state.byName.get("first")).toBe(stateMachine.state.all[0]);
+  expect([...stateMachine.state.chosen].map((item) => stateMachine.state.all.indexOf(item))).toEqual([0]);
 });
 
 test("a key named __proto__ does not reach Object.prototype", async () => {
