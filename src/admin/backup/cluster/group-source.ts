@@ -39,12 +39,12 @@ function groupSource(
   const { deadlineMs = DEFAULT_DEADLINE_MS } = cluster;
   const addresses = new Map<NodeId, string>();
   let tunnels: ReadonlyMap<NodeId, string> | undefined;
-  /** From here, the members' addresses may lead to another cluster. */
-  let pinnedId: string | undefined;
+  /** The listed cluster's id. From here, the members' addresses may lead to another one. */
+  let ownId: string | undefined;
 
   const listNow = async (): Promise<GroupListing> => {
     const { clusterId, survey } = await surveyCluster(shared, endpoints, "all", deadlineMs);
-    pinnedId = clusterId;
+    ownId = clusterId;
     const responding = survey.processes.filter(({ metrics }) => metrics !== undefined);
     tunnels = await tunnelsOf(shared, survey, deadlineMs);
     for (const { id, address } of responding) addresses.set(id, tunnels?.get(id) ?? address);
@@ -77,13 +77,7 @@ function groupSource(
       throw new BackupError("unreachable", `no node with a replica responds${advice}`);
     // Closing the client must not close the shared connections.
     const dialer = { ...shared, close: async () => {} };
-    const client = new PlacementClient({
-      endpoints: members,
-      group,
-      deadlineMs,
-      dialer,
-      clusterId: pinnedId,
-    });
+    const client = new PlacementClient({ endpoints: members, clusterId: ownId, group, deadlineMs, dialer });
     try {
       if (endpoint === undefined) await awaitLeader(client, deadlineMs, signal);
       // Each group would otherwise wait for its leader's address until the deadline.
