@@ -54,6 +54,8 @@ describe.runIf(hasBrowser)("the keys page", () => {
 
     await button(page, "Delete").press("Enter");
     await page.getByRole("dialog").getByRole("button", { name: "Cancel" }).press("Enter");
+    // The browser tells the page of the closing only in its next frame, and a key press before that opens nothing.
+    await page.locator("dialog").waitFor({ state: "detached" });
     // Focus returns to the button that opened the dialog.
     await page.locator("button:focus", { hasText: "Delete" }).press("Enter");
     await page.getByRole("dialog").getByRole("button", { name: "Delete" }).press("Enter");
