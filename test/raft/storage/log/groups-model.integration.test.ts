@@ -72,9 +72,9 @@ class Folder {
     if (kind === "compact file") await this.logs.compactFile();
     else if (kind === "remove") {
       await this.logs.removeGroup(groupId);
-      expect(this.logs.stats().garbageKeys).toBe(0);
-      // Removing an unknown group leaves its ID free.
+      // Removing an unknown group does nothing, and leaves its ID free.
       if (this.#groups.has(groupId)) {
+        expect(this.logs.stats().garbageKeys).toBe(0);
         this.#groups.set(groupId, "removed");
         this.#ids[nth] = groupId + BigInt(CONCURRENT_GROUPS);
       }
