@@ -33,7 +33,8 @@ export async function bootstrapIfNew(
   // A member of group 0 can only have voted with a blank log if it is waiting to join an existing cluster.
   const isNew = isBlank && (id !== 0n || !hasVoted(log));
   const lacksState = begin.state !== undefined && awaitsInitialState(bootstrapId, log.storage.lastIndex());
-  if (isNew || lacksState) await bootstrapLog(log, snapshots, bootstrapRecord(begin.members), begin);
+  if (isNew || lacksState)
+    await bootstrapLog(log, snapshots, bootstrapRecord(begin.members, begin.isSplit), begin);
 }
 
 function hasVoted({ storage }: DurableLog): boolean {

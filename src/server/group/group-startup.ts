@@ -28,6 +28,8 @@ export interface GroupBootstrap {
   readonly state?: SnapshotBody | undefined;
   /** An id that members compare to verify that they have the same `state`. Default: the digest of `state`. */
   readonly stateId?: string | undefined;
+  /** The members are the parent's. After a recovery, one of them can have the address of a lost one. */
+  readonly isSplit?: boolean | undefined;
   /** A `state` from a backup ends with this entry, and its group begins in `currentTerm`. */
   readonly position?:
     | { readonly index: LogIndex; readonly term: Term; readonly currentTerm: Term }

@@ -49,7 +49,10 @@ export const MAX_MEMBERS = 100;
  * Builds the bootstrap record, which is the same on every member.
  * @throws RaftNodeError `invalidArgument`
  */
-export function bootstrapRecord(members: readonly InitialMember[]): MembershipRecord {
+export function bootstrapRecord(
+  members: readonly InitialMember[],
+  mayShareAddress = false,
+): MembershipRecord {
   if (members.length > MAX_MEMBERS)
     throw invalid(`${members.length} members, at most ${MAX_MEMBERS} are allowed`);
   const owners = new Map<string, NodeId>();
@@ -59,7 +62,8 @@ export function bootstrapRecord(members: readonly InitialMember[]): MembershipRe
     if (ids.has(id)) throw invalid(`node ${id} is named twice`);
     if (address === "") throw invalid(`node ${id} needs an address, host:port`);
     const owner = owners.get(canonicalAddress(address));
-    if (owner !== undefined) throw invalid(`nodes ${owner} and ${id} have the same address ${address}`);
+    if (owner !== undefined && !mayShareAddress)
+      throw invalid(`nodes ${owner} and ${id} have the same address ${address}`);
     ids.add(id);
     owners.set(canonicalAddress(address), id);
   }

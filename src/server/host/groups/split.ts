@@ -155,7 +155,7 @@ async function createChild<M extends StateMachine>(
 ): Promise<void> {
   if (logs.isRemoved(id) || groups.isDeleted(id)) return;
   try {
-    await groups.open(id, { members, state, stateId: splitStateId(parent) });
+    await groups.open(id, { members, state, stateId: splitStateId(parent), isSplit: true });
   } catch (error) {
     // Once the new group's state is on disk, its failure does not fail the parent.
     const isOwnFailure = groups.find(id)?.state === "failed" && logs.hasStarted(id);
