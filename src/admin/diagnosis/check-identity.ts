@@ -149,7 +149,7 @@ export function presenceOfMembers(results: readonly NodeResult[], members: reado
     if (found === undefined || (isLeaderHidden && followsHidden(found))) continue;
     const isReached =
       leader?.id === id
-        ? responses.length === 1 || mayBeReachedAt(address, leader)
+        ? responses.length === 1 || mayBeReachedAt(address, leader, responses)
         : leader?.peers.find((peer) => peer.id === id)?.recentActive === true;
     // A member's former address may belong to another node by now.
     const isElsewhere =
@@ -184,12 +184,13 @@ function hears(leader: MetricsResponse | undefined, id: bigint, silent: Readonly
 }
 
 /** A sole voter leads even if its folder records a wrong address, as after a restore with another node's. Nobody can join it then. */
-function mayBeReachedAt(address: string, { id, addressList, peers }: MetricsResponse): boolean {
-  return (
-    addressList === undefined ||
-    isSameAddress(addressList.advertise, address) ||
-    peers.some((peer) => peer.id !== id && peer.recentActive)
-  );
+function mayBeReachedAt(address: string, leader: MetricsResponse, all: readonly NodeResponse[]): boolean {
+  const { id, addressList, membership, peers } = leader;
+  if (peers.some((peer) => peer.id !== id && peer.recentActive)) return true;
+  if (addressList !== undefined) return isSameAddress(addressList.advertise, address);
+  // A learner that hears the leader responds to it at that address.
+  const isSoleVoter = membership?.members.every((member) => member.id === id || member.learner);
+  return !isSoleVoter || all.every(({ metrics }) => metrics.id === id || metrics.leaderId !== id);
 }
 
 /**

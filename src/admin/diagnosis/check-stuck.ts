@@ -10,7 +10,9 @@ export function checkStuckNodes(replicas: readonly MetricsResponse[]): Finding[]
   const receivers = replicas.flatMap(({ peers }) => peers).filter(({ state }) => state === "Snapshot");
   return replicas
     .filter((replica) => isOnlyStuck(replica) && receivers.every(({ id }) => id !== replica.id))
-    .map(({ id, stuck }) => problem("stuck", `node ${id}`, `it is stuck: ${stuck}`, remedy("stuck")));
+    .map(({ id, stuck, leaderId }) =>
+      problem("stuck", `node ${id}`, `it is stuck: ${stuck}`, remedy("stuck", leaderId !== id)),
+    );
 }
 
 export function checkStuckGroups(views: readonly GroupView[]): Finding[] {
@@ -26,7 +28,7 @@ export function checkLinks(processes: readonly MetricsResponse[]): Finding[] {
   return processes.flatMap(({ id, oneWayPeers }) =>
     oneWayPeers.map((peer) => {
       const says = `it hears from node ${peer}, but cannot reach it: the link works in one direction only`;
-      return problem("link", `node ${id}`, says, remedy("oneWayLink"));
+      return problem("link", `node ${id}`, says, remedy("oneWayLink", peer));
     }),
   );
 }

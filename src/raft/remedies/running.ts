@@ -1,6 +1,11 @@
 // The remedies for nodes that run but are slow, full or hard to reach.
 
-import { CHECK_AGAIN, option, type RemedyEntry, run } from "./steps.js";
+import { CHECK_AGAIN, type Id, option, type RemedyEntry, type RemedyOption, run } from "./steps.js";
+
+/** A node learns a new address from the log, so it cannot learn that of its leader. */
+function afterMove(peer: string, ...flags: readonly Id[]): RemedyOption {
+  return option`if ${peer} has moved to a new address, this node may have missed that: run ${run("leader", "transfer", ...flags)}`;
+}
 
 export const RUNNING_REMEDIES = {
   nameEndpoints: {
@@ -90,15 +95,19 @@ export const RUNNING_REMEDIES = {
   stuck: {
     when: "a node knows a leader, but makes no progress",
     see: "operate/troubleshooting.md#a-node-is-stuck",
-    options: () => [
+    options: (isFollowerOfSingleGroup = false) => [
       option`${CHECK_AGAIN} in a moment`,
       option`if this persists, check the node's disk, and that it can connect to the other nodes`,
+      ...(isFollowerOfSingleGroup ? [afterMove("its leader")] : []),
     ],
   },
   oneWayLink: {
     when: "a node hears from a peer, but cannot reach it",
     see: "operate/troubleshooting.md#a-node-is-stuck",
-    options: () => [option`check the peer's address, and the firewalls and routes from this node to it`],
+    options: (peer: Id = "ID") => [
+      option`check the peer's address, and the firewalls and routes from this node to it`,
+      afterMove(`node ${peer}`, "--from", peer),
+    ],
   },
   freeSpace: {
     when: "a disk or a log is full, and writes are refused with `noSpace`",

@@ -51,6 +51,14 @@ export class Cluster implements Surroundings {
     return this.machines.filter(({ isUp }) => isUp);
   }
 
+  /** Whether a replica knows its leader only at a former address. */
+  get hasMissedMove(): boolean {
+    return this.membersOn(this.running).some(({ node: { leaderId = 0n, membership } }) => {
+      const known = membership.addresses.get(leaderId);
+      return known !== undefined && known !== this.find(leaderId)?.address;
+    });
+  }
+
   find(id: NodeId | string): Machine | undefined {
     return this.machines.find((machine) => `${machine.id}` === `${id}`);
   }

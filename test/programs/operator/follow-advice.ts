@@ -37,6 +37,17 @@ export class AdviceFollower {
       const findings = await this.#findings();
       for (const { severity, subject, says, remedy } of findings)
         note(`  ${severity} ${subject}: ${says} → ${remedy?.name}`);
+      // This advice has no step, because only the operator knows which node belongs at an endpoint.
+      const stopped = endpoints.find(({ isUp, address }) =>
+        findings.some(
+          ({ subject, remedy }) => !isUp && subject === address && remedy?.name === "nameEndpoints",
+        ),
+      );
+      if (stopped !== undefined) {
+        await cluster.start(stopped);
+        await sleep(WAIT_MS);
+        continue;
+      }
       const problems = findings.filter(({ severity, passes }) => severity === "problem" || passes === true);
       const open = findings.flatMap(({ remedy }) => this.#choose(remedy) ?? []);
       const [next] = open.filter((option) => !isWait(option)).sort((a, b) => this.#count(a) - this.#count(b));
@@ -106,6 +117,7 @@ export class AdviceFollower {
     if (first?.action === "startNew") return cluster.machines.length < MAX_MACHINES;
     if (first?.action === "start" || first?.action === "stop")
       return first.nodes.some((id) => cluster.find(id) !== undefined);
+    if (first?.action === "run" && first.args[1] === "transfer") return cluster.hasMissedMove;
     return first !== undefined;
   }
 
