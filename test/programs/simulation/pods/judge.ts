@@ -238,6 +238,9 @@ export class Judge {
     for (const id of memberIds(after).filter((member) => !isMember(before, member))) {
       this.count("added");
       this.require(after.learners.includes(id), "a new node starts as a learner", `node ${id} votes at once`);
+      // A folder that no leader has reached holds only its id, and joins like any empty one.
+      const isEmpty = this.#runs.findLast(({ node }) => node.id === id)?.node.term === 0n;
+      if (isEmpty) this.removed.delete(id);
       this.require(!this.removed.has(id), "a removed folder does not return", `node ${id} is back`);
     }
     const staying = [...after.voters, ...after.learners];

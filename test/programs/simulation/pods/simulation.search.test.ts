@@ -9,14 +9,19 @@ import { oncePerSeed } from "../once-per-seed.js";
 import { PODS_EFFECTS, simulatePods } from "./simulation.js";
 
 const SEEDS = Array.from({ length: 20 }, (_, at) => at + 1);
+/** A removed folder that no leader has reached joins again. */
+const EMPTY_RETURN_SEED = 794_679_758;
 const SCRIPT = fileURLToPath(new URL("../../../../scripts/simulate.mjs", import.meta.url));
 
 const runOf = oncePerSeed(simulatePods);
 
-test.each(SEEDS)("pods keep one cluster under the faults of seed %i", async (seed) => {
-  const { violation, lines } = await runOf(seed);
-  expect(violation, lines.join("\n")).toBeUndefined();
-});
+test.each([...SEEDS, EMPTY_RETURN_SEED])(
+  "pods keep one cluster under the faults of seed %i",
+  async (seed) => {
+    const { violation, lines } = await runOf(seed);
+    expect(violation, lines.join("\n")).toBeUndefined();
+  },
+);
 
 test("every fault and operation takes effect under some seed", async () => {
   expect(await missingEffects(PODS_EFFECTS, runOf)).toEqual([]);

@@ -18,8 +18,18 @@ function withReady(entries: number, make: (ready: Ready, loop: Loop, model: Mode
   };
 }
 
+/** Notes a mistake with Readys that repeat or replace entries. The core checks only the last entry of a Ready, and only once. */
+function noteOverlap(readys: readonly Ready[], { disk }: Loop, model: Model): void {
+  let last = disk.storage.lastIndex();
+  for (const { index } of readys.flatMap(({ entries }) => entries)) {
+    if (index <= last) model.count("overlap");
+    last = index;
+  }
+}
+
 function storesOnly(select: (entries: readonly Entry[]) => readonly Entry[]): Mistake {
-  return withReady(2, (ready, loop) => {
+  return withReady(2, (ready, loop, model) => {
+    noteOverlap([ready], loop, model);
     loop.toStore[0] = { ...ready, entries: select(ready.entries) };
   });
 }
@@ -56,7 +66,10 @@ export const MISTAKES: Readonly<Record<string, Mistake>> = {
   "stores entries that went through JSON": storesOnly(viaJson),
   "stores Readys out of order": when(
     ({ toStore }) => toStore.filter(({ entries }) => entries.length > 0).length > 1,
-    ({ toStore }) => toStore.reverse(),
+    (loop, model) => {
+      noteOverlap(loop.toStore, loop, model);
+      loop.toStore.reverse();
+    },
   ),
   "does not store a snapshot": when(
     ({ toStore }) => toStore[0]?.snapshot !== undefined,

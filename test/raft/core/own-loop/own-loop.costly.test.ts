@@ -1,5 +1,6 @@
 // Bare RawNodes under every order of steps that the manual allows, and then with one mistake.
 
+import { AssertionError } from "node:assert";
 import { expect, test } from "vitest";
 import { InvariantViolation, MessageInvalid, StorageError } from "../../../../src/raft/core/index.js";
 import { CrashingDisk, PlainDisk } from "./disks.js";
@@ -40,9 +41,19 @@ function isRefusal(error: unknown): boolean {
   return [InvariantViolation, MessageInvalid, StorageError].some((type) => error instanceof type);
 }
 
+/** The seeds up to this one run by default. None of them needs `isKnownLimit`. */
+const MISTAKE_SEEDS = 12;
+
+/** The mistakes that the core cannot always see, as docs/reference/core.md#refusals-and-errors lists them. */
+function isKnownLimit(error: unknown, { seed, seen, loops }: Model): boolean {
+  if (seed <= MISTAKE_SEEDS || !(error instanceof AssertionError)) return false;
+  const hasGap = loops.some(({ disk, saved }) => disk.storage.firstIndex() > saved + 1n);
+  return seen.has("overlap") || (hasGap && error.message.includes("the nodes stay at"));
+}
+
 test.each(Object.entries(MISTAKES))("a loop that %s gets an error or equal replicas", (_, mistake) => {
   let made = 0;
-  for (const seed of seeds(12)) {
+  for (const seed of seeds(MISTAKE_SEEDS)) {
     play(
       new Model(
         seed,
@@ -57,7 +68,7 @@ test.each(Object.entries(MISTAKES))("a loop that %s gets an error or equal repli
           model.heal();
           if (tries > 0) made += 1;
         } catch (error) {
-          if (!isRefusal(error)) throw error;
+          if (!isRefusal(error) && !isKnownLimit(error, model)) throw error;
           made += 1;
         }
       },
