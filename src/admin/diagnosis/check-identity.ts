@@ -188,9 +188,14 @@ function mayBeReachedAt(address: string, leader: MetricsResponse, all: readonly 
   const { id, addressList, membership, peers } = leader;
   if (peers.some((peer) => peer.id !== id && peer.recentActive)) return true;
   if (addressList !== undefined) return isSameAddress(addressList.advertise, address);
-  // A learner that hears the leader responds to it at that address.
-  const isSoleVoter = membership?.members.every((member) => member.id === id || member.learner);
-  return !isSoleVoter || all.every(({ metrics }) => metrics.id === id || metrics.leaderId !== id);
+  // A learner that hears the leader responds to it at that address. One that is not stuck may just have started.
+  const members = membership?.members ?? [];
+  const stuck = all.filter(({ metrics }) => metrics.leaderId === id && metrics.stuck !== undefined);
+  return !isSoleVoter(id, members) || stuck.every(({ metrics }) => metrics.id === id);
+}
+
+function isSoleVoter(id: bigint, members: readonly Member[]): boolean {
+  return members.every((member) => member.id === id || member.learner);
 }
 
 /**
@@ -207,14 +212,15 @@ export function checkAddresses(
     if (found === undefined) return [];
     const occupant = presence.occupants?.get(id);
     const there = occupant === undefined ? "nothing" : `node ${occupant}`;
-    const isSoleVoter = members.every((member) => member.id === id || member.learner);
     const says = `it runs at ${found}, but the membership names ${address}, where ${there} responds`;
     return problem(
       "address",
       `node ${id}`,
       says,
       remedyForSwap(members, presence) ??
-        (hasMajority ? remedy("updateAddress", id, found, isSoleVoter) : remedyForMajority(presence)),
+        (hasMajority
+          ? remedy("updateAddress", id, found, isSoleVoter(id, members))
+          : remedyForMajority(presence)),
     );
   });
 }
@@ -224,8 +230,7 @@ export function checkWildcards(members: readonly Member[]): Finding[] {
   const wildcards = members.filter(({ address }) => isWildcardAddress(address));
   return [...new Map(wildcards.map(({ id, address }) => [id, address]))].map(([id, address]) => {
     const says = `its address ${address} is a wildcard, so nodes on other machines dial themselves`;
-    const isSoleVoter = members.every((member) => member.id === id || member.learner);
-    return warning("address", `node ${id}`, says, remedy("wildcardAddress", id, isSoleVoter));
+    return warning("address", `node ${id}`, says, remedy("wildcardAddress", id, isSoleVoter(id, members)));
   });
 }
 

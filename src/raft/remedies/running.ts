@@ -4,7 +4,8 @@ import { CHECK_AGAIN, type Id, option, type RemedyEntry, type RemedyOption, run 
 
 /** A node learns a new address from the log, so it cannot learn that of its leader. */
 function afterMove(peer: string, ...flags: readonly Id[]): RemedyOption {
-  return option`if ${peer} has moved to a new address, this node may have missed that: run ${run("leader", "transfer", ...flags)}`;
+  const transfer = run("leader", "transfer", ...flags);
+  return option`if ${peer} has moved and its address is already updated, this node may have missed that: let a voter lead that has not moved, as with ${transfer}; if there is none, see docs/operate/troubleshooting.md, A node is stuck`;
 }
 
 export const RUNNING_REMEDIES = {

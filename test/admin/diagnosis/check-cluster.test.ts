@@ -138,16 +138,6 @@ function reachOf(cluster: Cluster) {
   return { votersUp, isLeaderHidden, followsHidden };
 }
 
-/** Whether a sole voter hears no learner, although another node hears it. */
-function isUnanswered(cluster: Cluster): boolean {
-  const { nodes, leader } = viewOf(cluster);
-  const others = nodes.filter((node) => node !== leader);
-  return (
-    others.every(({ kind, heard }) => kind === "stranger" || (kind === "learner" && !heard)) &&
-    others.some(({ up, follows, deposed }) => up && follows && !deposed)
-  );
-}
-
 /**
  * Returns the expected findings, one rule per line: condition, severity and subject. `passing` is a warning that `doctor
  * --wait-ms` waits out.
@@ -176,8 +166,7 @@ function expectedOf(cluster: Cluster): string[] {
     say(isPeer && node.heard && node.fed, `${passing} peer node ${id}`);
     if (!node.up) continue;
     say(!isMember, `warning members node ${id}`);
-    const isReached =
-      node === leader ? !isUnanswered(cluster) : (isPeer && node.heard) || followsHidden(node);
+    const isReached = node === leader || (isPeer && node.heard) || followsHidden(node);
     say(isMember && node.moved && !isReached, `problem address node ${id}`);
     say(isPeer && (node.deposed || !node.follows), `${passing} leader node ${id}`);
     say(node.lag > 1_000n || kind === "learner", `${passing} lag ${name}`);
@@ -249,16 +238,27 @@ test.each([
 });
 
 test.each([
-  { learner: "is not heard", recentActive: false, found: ["updateAddress"] },
-  { learner: "is heard, as behind tunnels", recentActive: true, found: [] },
-])("a sole voter at another endpoint whose learner $learner gets the remedies $found", (row) => {
-  const membership = { members: members([1n], [2n]) };
-  const leader = response(1n, { membership, peers: [{ id: 2n, state: "Probe", ...row }] });
-  const findings = checkCluster([silent(1n), at("moved:1", leader), response(2n, { membership })]);
-  expect(findings.flatMap(({ check, remedy }) => (check === "address" ? remedy?.name : []))).toEqual(
-    row.found,
-  );
-});
+  {
+    learner: "is stuck and not heard",
+    facts: { stuck: "why" },
+    recentActive: false,
+    found: ["updateAddress"],
+  },
+  { learner: "is stuck but heard", facts: { stuck: "why" }, recentActive: true, found: [] },
+  { learner: "has just started", facts: {}, recentActive: false, found: [] },
+])(
+  "a sole voter at another endpoint whose learner $learner gets $found",
+  ({ facts, recentActive, found }) => {
+    const membership = { members: members([1n], [2n]) };
+    const leader = response(1n, { membership, peers: [{ id: 2n, state: "Probe", recentActive }] });
+    const findings = checkCluster([
+      silent(1n),
+      at("moved:1", leader),
+      response(2n, { membership, ...facts }),
+    ]);
+    expect(findings.flatMap(({ check, remedy }) => (check === "address" ? remedy?.name : []))).toEqual(found);
+  },
+);
 
 test("a node that cannot serve is reported as a problem", () => {
   const membership = { members: [{ id: 1n, address: "h:1" }] };

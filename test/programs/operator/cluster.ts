@@ -133,9 +133,10 @@ export class Cluster implements Surroundings {
     });
   }
 
-  /** Returns the groups that have no member on these machines. */
+  /** Returns the groups that have no member on these machines. A new one that has received nothing does not know that it is one. */
   groupsWithoutMemberOn(machines: readonly Machine[]): GroupId[] {
-    const present = this.membersOn(machines).map(({ groupId }) => groupId);
+    const informed = this.membersOn(machines).filter(({ node }) => node.membership.voters.length > 0);
+    const present = informed.map(({ groupId }) => groupId);
     return [...this.memberships().keys()].filter((group) => !present.includes(group));
   }
 
