@@ -127,7 +127,7 @@ export async function restoreClusterBackup(
     options.onProgress?.({ step, doneGroups: done[step], totalGroups: own.size });
   };
   const files = new Map([...own.keys()].map((id) => [id, groupFile(folder, id)]));
-  await restoreGroups(files, { ...plainOptions(options), dataDir, onProgress }, own);
+  await restoreGroups(files, { ...plainOptions(options), dataDir, onProgress }, placed);
   return own;
 }
 

@@ -2,9 +2,10 @@
 // each backup as a snapshot, so every member continues at the same index.
 
 import { join } from "node:path";
-import { create } from "@bufbuild/protobuf";
+import { create, toJsonString } from "@bufbuild/protobuf";
 import { SnapshotMetadataSchema } from "../../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
+import { ProcessDirectorySchema } from "../../../gen/service_pb.js";
 import { newConfState, newHardState } from "../../../raft/core/messages.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import { bootstrapIdOf } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
@@ -14,6 +15,7 @@ import { SnapshotFiles } from "../../../raft/storage/snapshots/snapshot-files.js
 import { freeSpaceIn } from "../../../raft/storage/space-guard.js";
 import { DurableTextFile } from "../../../server/files/durable-text-file.js";
 import {
+  directoryFile,
   groupFolder,
   logFolder,
   rehearsalFile,
@@ -90,10 +92,20 @@ export async function restoreFiles<C>(
         await restoreGroup(id, backup, known, onProgress).finally(() => backup.close());
       });
     });
+    await writeDirectory(folder, request);
     const record = request.rehearsal === true ? rehearsalFile(folder) : restoredFromFile(folder);
     await new DurableTextFile(record, SILENT).write(restoredFrom);
     return summaries;
   });
+}
+
+/** Lists the nodes that get a group. Otherwise those that share none would not know each other, and commands would miss groups. */
+async function writeDirectory(folder: string, { members, voters }: RestoredMember): Promise<void> {
+  if (voters === undefined) return;
+  const used = new Set([...voters.values()].flat());
+  const entries = [...members].flatMap(([id, address]) => (used.has(id) ? { id, address } : []));
+  const text = toJsonString(ProcessDirectorySchema, create(ProcessDirectorySchema, { entries }));
+  await new DurableTextFile(directoryFile(folder), SILENT).write(text);
 }
 
 /** @param format undefined if the body is opaque */

@@ -110,6 +110,19 @@ test("the CLI saves groups from several processes and restores them on new ones"
   expect(await snapshot("status", backup)).toMatch(/^1: .*manifest.json is invalid/);
 });
 
+test("restored nodes that share no group know each other, but no node that got none", async () => {
+  const { access, backup } = await smallCluster();
+  await saveClusterBackup(access, backup);
+  const [, at, ...others] = await addressesFor(4);
+  if (at === undefined) throw new Error("there are four");
+  const members = [at, ...others];
+  const dataDir = temporaryFolder();
+  await restoreClusterBackup(backup, { dataDir, id: at.id, clusterId: "restored", members });
+  await start(at, dataDir, "restored");
+  const plan = await planClusterBackup({ ...access, endpoints: at.address }, `${backup}-2`);
+  expect(plan).toMatchObject({ groups: [1n], unreachable: [3n] });
+});
+
 test("through a tunnel, the groups of its node are saved, and other commands say what they need", async () => {
   const { dial } = ConnectDialer.prototype;
   const dialled = vi.spyOn(ConnectDialer.prototype, "dial");
