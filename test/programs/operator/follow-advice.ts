@@ -37,11 +37,12 @@ export class AdviceFollower {
       const findings = await this.#findings();
       for (const { severity, subject, says, remedy } of findings)
         note(`  ${severity} ${subject}: ${says} → ${remedy?.name}`);
-      // This advice has no step, because only the operator knows which node belongs at an endpoint.
-      const stopped = endpoints.find(({ isUp, address }) =>
-        findings.some(
-          ({ subject, remedy }) => !isUp && subject === address && remedy?.name === "nameEndpoints",
-        ),
+      // This advice has no step, because only the operator knows which member belongs at an endpoint.
+      const silent = findings.flatMap(({ subject, remedy }) =>
+        remedy?.name === "nameEndpoints" ? subject : [],
+      );
+      const stopped = endpoints.find(
+        (each) => !each.isUp && silent.includes(each.address) && cluster.membersOn([each]).length > 0,
       );
       if (stopped !== undefined) {
         await cluster.start(stopped);
@@ -118,6 +119,9 @@ export class AdviceFollower {
     if (first?.action === "start" || first?.action === "stop")
       return first.nodes.some((id) => cluster.find(id) !== undefined);
     if (first?.action === "run" && first.args[1] === "transfer") return cluster.hasMissedMove;
+    // A cluster without groups lets its last node go, and then there is nothing left to check.
+    if (first?.action === "run" && first.args[1] === "remove")
+      return cluster.machines.some(({ id, isEndpoint }) => isEndpoint && `${id}` !== first.args[2]);
     return first !== undefined;
   }
 

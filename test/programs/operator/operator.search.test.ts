@@ -45,7 +45,7 @@ test.each([
   ["doctor passes although an outdated replica of group 0 names removed nodes", 1030778657],
   ["the advice frees a follower that has missed the move of its leader", 1047],
   ["the advice completes the interrupted move of a sole voter with learners", 138],
-  ["the advice leads to a stopped node that no other node knows", 153860819],
+  ["the advice leads to a stopped node that no other node knows", 1225],
   ["a node at the address of a lost member repeats a split", 153860811],
 ])("%s", async (_, seed) => {
   const replay = new TestProcess(process.execPath, [PROGRAM, "operator", `--seed=${seed}`]);
