@@ -56,10 +56,12 @@ export async function start(
   dataDir = temporaryFolder(),
   clusterId = "shards",
   beforeOpen: () => Promise<void> = async () => {},
+  peers?: readonly TestAddress[],
 ): Promise<Process> {
   const host: ShardHost = await startHost<MemoryStateMachine<Shard>>(at, {
     dataDir,
     clusterId,
+    peers,
     balanceLeaders: false,
     group: (id, own) => ({
       stateMachine: () => beforeOpen().then(() => new MemoryStateMachine(new Shard(id, own))),

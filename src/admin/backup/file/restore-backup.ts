@@ -99,11 +99,13 @@ export async function restoreFiles<C>(
   });
 }
 
-/** Lists the nodes that get a group. Otherwise those that share none would not know each other, and commands would miss groups. */
-async function writeDirectory(folder: string, { members, voters }: RestoredMember): Promise<void> {
-  if (voters === undefined) return;
-  const used = new Set([...voters.values()].flat());
-  const entries = [...members].flatMap(([id, address]) => (used.has(id) ? { id, address } : []));
+/** Lists the nodes that have groups, but share none with this one. Otherwise commands would miss those groups. */
+async function writeDirectory(folder: string, { nodeId, members, voters }: RestoredMember): Promise<void> {
+  const groups = [...(voters?.values() ?? [])];
+  const unknown = new Set(groups.flat());
+  for (const id of groups.filter((ids) => ids.includes(nodeId)).flat()) unknown.delete(id);
+  if (unknown.size === 0) return;
+  const entries = [...members].flatMap(([id, address]) => (unknown.has(id) ? { id, address } : []));
   const text = toJsonString(ProcessDirectorySchema, create(ProcessDirectorySchema, { entries }));
   await new DurableTextFile(directoryFile(folder), SILENT).write(text);
 }

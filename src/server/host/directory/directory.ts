@@ -60,6 +60,9 @@ export class Directory {
 
   static async open(host: HostProcess, options: DirectoryOptions): Promise<Directory> {
     const { file, saved } = await openDirectoryFile(host.options.dataDir, host.logger);
+    // `peers` corrects an address that no operation has set, such as one from a restore.
+    for (const entry of saved.entries)
+      if (entry.version === 0n) entry.address = options.seeds.get(entry.id) ?? entry.address;
     return new Directory(host, options, file, saved);
   }
 

@@ -110,17 +110,23 @@ test("the CLI saves groups from several processes and restores them on new ones"
   expect(await snapshot("status", backup)).toMatch(/^1: .*manifest.json is invalid/);
 });
 
-test("restored nodes that share no group know each other, but no node that got none", async () => {
+test("restored nodes that share no group know each other, at the addresses in `peers` if it has any", async () => {
   const { access, backup } = await smallCluster();
   await saveClusterBackup(access, backup);
-  const [, at, ...others] = await addressesFor(4);
-  if (at === undefined) throw new Error("there are four");
-  const members = [at, ...others];
+  const [own = "", ...silent] = (await addressesFor(4)).map(({ address }) => address);
+  const at = { id: 2n, address: own };
+  // Of two addresses of a node, a merge keeps the greater one.
+  const [corrected = "", ...others] = silent.sort();
+  const members = [at, ...others.map((address, nth) => ({ id: BigInt(nth + 3), address }))];
   const dataDir = temporaryFolder();
   await restoreClusterBackup(backup, { dataDir, id: at.id, clusterId: "restored", members });
-  await start(at, dataDir, "restored");
+  const { host } = await start(at, dataDir, "restored");
   const plan = await planClusterBackup({ ...access, endpoints: at.address }, `${backup}-2`);
   expect(plan).toMatchObject({ groups: [1n], unreachable: [3n] });
+  await host.close();
+  await start(at, dataDir, "restored", undefined, [{ id: 3n, address: corrected }]);
+  const { lines } = await runInProcess("member", "list", "--endpoints", at.address);
+  expect(lines.join("\n")).toContain(` 3  ${corrected} `);
 });
 
 test("through a tunnel, the groups of its node are saved, and other commands say what they need", async () => {
