@@ -33,6 +33,8 @@ test.runIf(hasBrowser)("paginates unhealthy groups and finds any group by ID", a
   await page.getByText("Group 21").waitFor({ state: "detached" });
   await page.getByRole("button", { name: "More" }).click();
   await page.getByRole("link", { name: "Group 21" }).click();
+  // The list names the node and its failure too, and the next page replaces the search box.
+  await page.getByRole("heading", { name: "Group 21" }).waitFor();
   await page.getByRole("row", { name: "Node 1" }).getByText("failed").waitFor();
 
   await page.getByRole("searchbox").fill("22");
