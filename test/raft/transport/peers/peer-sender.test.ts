@@ -218,7 +218,9 @@ describe("messages", () => {
         for (const id of [1, 2]) {
           const own = inFlight.filter(({ indexes }) => indexes.some((index) => index % 10 === id));
           expect(new Set(own.map(({ channel }) => channel)).size, "channels in use").toBeLessThanOrEqual(1);
-          for (const index of own.flatMap(({ indexes }) => indexes)) arrived.add(index);
+          // An envelope can hold messages of both groups.
+          for (const index of own.flatMap(({ indexes }) => indexes))
+            if (index % 10 === id) arrived.add(index);
           const order = [...arrived].filter((index) => index % 10 === id);
           expect(order).toEqual(order.toSorted((a, b) => a - b));
         }
