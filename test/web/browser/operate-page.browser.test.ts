@@ -19,6 +19,8 @@ test.runIf(hasBrowser)(
     const page = await open(url(serving, "operate"));
     const dialog = page.getByRole("dialog");
     const confirm = (name: string) => dialog.getByRole("button", { name, exact: true }).click();
+    // The page learns only in the next frame that its dialog has closed, and would then close the next one.
+    const closed = () => page.locator("dialog").waitFor({ state: "detached" });
     const row = (id: bigint) => page.getByRole("row", { name: `Node ${id}` });
 
     await page.getByRole("button", { name: "Transfer" }).click();
@@ -36,6 +38,7 @@ test.runIf(hasBrowser)(
     expect(await dialog.getByRole("combobox").inputValue()).toBe(`${serving}`);
     await confirm("Transfer");
     await page.getByRole("status").getByText(`Node ${serving} leads.`).waitFor();
+    await closed();
 
     await row(first).getByRole("button", { name: "Replace" }).click();
     await dialog.getByLabel("Node ID").fill(`${first}`);
@@ -51,6 +54,7 @@ test.runIf(hasBrowser)(
     await page.getByText(`Node 4 has replaced node ${first}`).waitFor();
     await row(4n).getByText("voter").waitFor();
     await row(first).waitFor({ state: "detached" });
+    await closed();
 
     const address = cluster.address(4n);
     await cluster.stopNode(4n);
@@ -60,12 +64,14 @@ test.runIf(hasBrowser)(
     await dialog.getByLabel("Address").fill(address);
     await confirm("Replace");
     await page.getByText("Node 5 has replaced node 4").waitFor();
+    await closed();
 
     await page.getByRole("button", { name: "Download" }).click();
     const saved = page.waitForEvent("download");
     await confirm("Download");
     const { store } = await verifyBackup(await (await saved).path());
     expect(store?.keys).toBe(1n);
+    await closed();
 
     await page.setViewportSize({ width: 390, height: 500 });
     await page.getByRole("button", { name: "Compact" }).click();

@@ -174,6 +174,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByRole("heading", { name: /^Node 3:/ }).waitFor({ state: "detached" });
     await page.getByRole("button", { name: "Share" }).press("Enter");
     await page.getByRole("button", { name: "Close" }).press("Enter");
+    await page.locator("dialog").waitFor({ state: "detached" });
     await page.locator("button:focus", { hasText: "Share" }).waitFor();
     await page.locator(".scroller").press("ArrowLeft");
     expect(await page.locator(".count").textContent()).toMatch(/^30 /);
