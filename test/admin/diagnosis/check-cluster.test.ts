@@ -238,6 +238,16 @@ test.each([
 });
 
 test.each([
+  { role: "follower", id: 2n, commands: [["leader", "transfer"]] },
+  { role: "leader", id: 1n, commands: [] },
+])("the advice for a stuck $role has the commands $commands", ({ id, commands }) => {
+  const results = [1n, 2n, 3n].map((each) => response(each, each === id ? { stuck: "why" } : {}));
+  const { remedy } = checkCluster(results).find(({ check }) => check === "stuck") ?? expect.unreachable();
+  const steps = remedy?.options.flatMap((option) => option.steps);
+  expect(steps?.flatMap((step) => (step.action === "run" ? [step.args] : []))).toEqual(commands);
+});
+
+test.each([
   {
     learner: "is stuck and not heard",
     facts: { stuck: "why" },

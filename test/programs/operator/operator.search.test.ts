@@ -46,7 +46,6 @@ test.each([
   ["the advice frees a follower that has missed the move of its leader", 1047],
   ["the advice completes the interrupted move of a sole voter with learners", 138],
   ["the advice leads to a stopped node that no other node knows", 1225],
-  ["a node at the address of a lost member repeats a split", 153860811],
 ])("%s", async (_, seed) => {
   const replay = new TestProcess(process.execPath, [PROGRAM, "operator", `--seed=${seed}`]);
   onTestFinished(() => replay.kill());

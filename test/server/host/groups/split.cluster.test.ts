@@ -54,6 +54,17 @@ test("a replayed split neither resets the new group nor revives it after removal
   expect(wordsOf(last)).toEqual([["a", "b"]]);
 });
 
+test("a group splits although a recovery has given its voter the address of a lost learner", async () => {
+  const { voter, others } = await parentWithLearners(1);
+  const address = others[0]?.at.address ?? "";
+  for (const { host } of [...others, voter]) await host.close();
+  const recovery = await runInProcess("recover", voter.dataDir, "--address", address, "--confirm", "shards");
+  expect(recovery.status, recovery.notes).toBe(0);
+  const moved = await start({ ...voter.at, address }, voter.dataDir);
+  await moved.host.group(1)?.write("split");
+  expect(wordsOf(moved)).toEqual([["a"], ["z"]]);
+});
+
 test("a split that cannot be saved is not acknowledged, and completes after a restart", async () => {
   const { voter } = await parentWithLearners(0);
   const obstacle = join(voter.dataDir, "groups", "2");
