@@ -89,7 +89,8 @@ export interface RaftGroup<M extends StateMachine> extends EmbedContext<M> {
   readonly groupId: GroupId;
   /**
    * Writes a command from any node, forwarding it to the leader and waiting for elections if necessary. Resolves with the state
-   * machine's result once the command is durable on a majority and applied on the leader.
+   * machine's result once the command is durable on a majority and applied on the leader. It does not recognise a repeated
+   * command, so it ignores an `idempotencyKey`.
    * @throws RaftNodeError whose `outcome` tells whether it is safe to retry. The code `noLeader` means that no leader was
    *   found in time. After `outcomeUnknown`, `deadlineExceeded`, `aborted` or `nodeStopped`, the command may be applied, now or
    *   later. The other codes are `proposalDropped`, `inboxFull`, `noSpace`, `tooLarge`, `invalidArgument` and `notMember`.
