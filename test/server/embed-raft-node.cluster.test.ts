@@ -7,6 +7,7 @@ import { createServer } from "node:net";
 import { basename, join } from "node:path";
 import { build } from "esbuild";
 import { describe, expect, test } from "vitest";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import type { Command } from "../../src/raft/runtime/ports.js";
 import type { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { ListenError } from "../../src/rpc/listeners/listen.js";
@@ -14,6 +15,7 @@ import type { EmbedOptions } from "../../src/server/embed-options.js";
 import { EventLoopDelay } from "../../src/server/monitoring/event-loop-delay.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { addressesFor, quickOptions, startNode } from "../support/nodes.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { Tally } from "../support/tally.js";
@@ -88,6 +90,33 @@ test("a logger that throws does not affect the node", async () => {
   const broken = await embed({ dataDir: temporaryFolder(), logger, stateMachine: async () => new Broken() });
   await expect(append(broken, "fatal")).rejects.toThrow("this state machine is broken");
   expect((await broken.node.fatal).message).toContain("this state machine is broken");
+});
+
+test("a write names a result that is not bytes, on the leader and on a follower", async () => {
+  class Untyped extends TextStateMachine {
+    override apply(commands: readonly Command[], appliedIndex: bigint): readonly Uint8Array[] {
+      super.apply(commands, appliedIndex);
+      return commands.map(() => "done" as never);
+    }
+  }
+  const members = await addressesFor(2);
+  const options = { ...quickOptions(members), stateMachine: () => new Untyped() };
+  const replicas = await Promise.all(members.map((at) => startNode(at, options)));
+  for (const replica of replicas)
+    await expect(replica.write("word")).rejects.toThrow("apply returned a string as its result");
+});
+
+test("writes with an idempotency key get one warning, because each is applied", async () => {
+  const warnings: string[] = [];
+  const logger = { ...SILENT, warn: (_: object, message: string) => warnings.push(message) };
+  const embedded = await embed({ dataDir: temporaryFolder(), logger });
+  const options = { idempotencyKey: "key", deadlineMs: 60_000 };
+  const ofKeys = () => warnings.filter((message) => message.includes("idempotencyKey"));
+  await embedded.write("a", { deadlineMs: 60_000 });
+  expect(ofKeys()).toEqual([]);
+  await embedded.write("b", options);
+  expect(`${(await embedded.write("b", options)).result}`).toBe("abb");
+  expect(ofKeys()).toHaveLength(1);
 });
 
 test("logged errors can be serialised as JSON with their details", async () => {

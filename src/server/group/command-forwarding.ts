@@ -20,6 +20,7 @@ import { callUnary } from "../../rpc/dialing/unary.js";
 import { tryAsync } from "../../util/try-async.js";
 import { FORWARDED_HEADER, type ForwardOptions, noResponse } from "../services/leader/forwarding.js";
 import type { LeaderCalls } from "../services/leader/leader-calls.js";
+import { requireBytes } from "../services/write-result.js";
 
 type Sender = Pick<RaftNode, "id" | "clusterId">;
 
@@ -62,7 +63,7 @@ export function takeCommand(
 }
 
 function toResponse(applied: ProposeResult): WriteResponse {
-  return create(WriteResponseSchema, applied);
+  return create(WriteResponseSchema, requireBytes(applied));
 }
 
 function sendCommand(

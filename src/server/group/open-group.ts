@@ -1,19 +1,17 @@
 // Opens one group of a process: its storage, its node and, on first use, its services.
 
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { withShallowJson } from "../../raft/core/json-view.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
-import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { Cleanup } from "../../util/cleanup.js";
-import { tryAsync } from "../../util/try-async.js";
-import type { RaftGroup, WriteResult } from "../embedded-node.js";
+import type { RaftGroup } from "../embedded-node.js";
 import type { HostProcess } from "../process/host-process.js";
 import { isExposeOption } from "../services/exposed/exposure.js";
 import { groupContext } from "./group-context.js";
 import type { GroupSettings } from "./group-options.js";
 import type { GroupBootstrap, GroupStartup } from "./group-startup.js";
+import { writerOf } from "./group-write.js";
 import { type GroupServices, mountServices } from "./mount-services.js";
 import { openStorage } from "./open-storage.js";
 import { memberRoutes } from "./peer-routes.js";
@@ -70,7 +68,7 @@ export async function openGroup<M extends StateMachine>(
     const group: RaftGroup<M> = {
       ...groupContext(startup, storage, started),
       groupId: id,
-      write: (command, call) => tryAsync(() => client.write(Buffer.from(command), call)).then(toWriteResult),
+      write: writerOf(client, logger),
       read: (reader, call) => client.read(() => reader(storage.stateMachine), call),
     };
     let services: GroupServices | undefined;
@@ -104,8 +102,4 @@ export async function openGroup<M extends StateMachine>(
     await cleanup.run(logger);
     throw error;
   }
-}
-
-function toWriteResult({ result, index }: ProposeResult): WriteResult {
-  return withShallowJson({ result: Buffer.from(result.buffer, result.byteOffset, result.length), index });
 }

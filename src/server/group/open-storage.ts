@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { invalid } from "../../raft/runtime/errors.js";
+import { wrongAppliedIndex } from "../../raft/runtime/apply/machine-checks.js";
 import { completeCompaction } from "../../raft/runtime/options.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import type { GroupLog } from "../../raft/storage/group-log.js";
@@ -63,11 +63,7 @@ export async function openStorage<M extends StateMachine>({
   const unlink = host.cleanup.add(stopAwaiting);
   cleanup.add(() => stopAwaiting().then(unlink));
   const stateMachine = await options.stateMachine(stateDir);
-  if (typeof stateMachine?.appliedIndex !== "bigint") {
-    throw invalid(
-      "stateMachine did not return a state machine: wrap a plain state in new MemoryStateMachine(state)",
-    );
-  }
+  if (typeof stateMachine?.appliedIndex !== "bigint") throw wrongAppliedIndex(stateMachine?.appliedIndex);
   isTyped = stateMachine instanceof TypedStateMachine;
   const keepStateMachineOpen = cleanup.add(() => stateMachine.close());
   const owner = { clusterId: host.options.clusterId, groupId: id };

@@ -10,6 +10,7 @@ import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
+import { requireBytes } from "./write-result.js";
 
 /** The part of a RaftNode that this service uses. */
 export interface WritableNode {
@@ -38,7 +39,8 @@ export function clientRoutes(options: ClientRoutesOptions): (router: ConnectRout
       write: (request, context) =>
         calls.write(context, {
           withoutSignal: true,
-          here: async (call) => create(WriteResponseSchema, await node.propose(request.command, call)),
+          here: async (call) =>
+            create(WriteResponseSchema, requireBytes(await node.propose(request.command, call))),
           there: (transport, call) => callUnary(transport, RaftClientService.method.write, request, call),
         }),
       read: (request, context) =>

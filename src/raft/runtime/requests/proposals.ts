@@ -211,7 +211,9 @@ export class Proposals {
     const call = this.#entries.takeApplied(entry)?.call;
     if (call === undefined) return;
     if (result === undefined) {
-      call.reject(new RaftNodeError("outcomeUnknown", "the entry was replayed; its result is not known"));
+      const problem =
+        "the command has no result: unless it was skipped, the state machine's apply returned undefined for it instead of bytes";
+      call.reject(new RaftNodeError("outcomeUnknown", problem));
       return;
     }
     this.context.metrics.count("proposalsApplied");

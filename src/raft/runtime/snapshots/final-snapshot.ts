@@ -16,6 +16,8 @@ const queues = new WeakMap<Clock, PQueue>();
 
 export interface FinalSnapshotContext extends Pick<NodeContext, "clock" | "logger"> {
   readonly isQuarantined: boolean;
+  /** The first failure after the node has halted, such as that of the `apply` in flight. The state may be half changed. */
+  readonly lateFailure: Error | undefined;
   readonly snapshotting: Pick<Snapshotting, "hasUnsavedCommands" | "takeFinal">;
 }
 
@@ -24,14 +26,15 @@ export async function saveFinalSnapshot(context: FinalSnapshotContext, timeoutMs
   const { clock, logger, snapshotting } = context;
   if (context.isQuarantined || !snapshotting.hasUnsavedCommands) return;
   const untilMs = clock.nowMs() + timeoutMs;
-  const requireTime = (): void => {
+  const requireWanted = (): void => {
+    if (context.lateFailure !== undefined) throw context.lateFailure;
     if (clock.nowMs() >= untilMs) throw new Error(`the snapshot was not complete within ${timeoutMs} ms`);
   };
   const queue = queues.get(clock) ?? new PQueue({ concurrency: MAX_CONCURRENT_SAVES });
   queues.set(clock, queue);
-  const saving = queue.add(() => snapshotting.takeFinal(requireTime));
+  const saving = queue.add(() => snapshotting.takeFinal(requireWanted));
   try {
-    if (!(await endsWithin(clock, timeoutMs + CANCEL_MS, saving))) requireTime();
+    if (!(await endsWithin(clock, timeoutMs + CANCEL_MS, saving))) requireWanted();
   } catch (error) {
     logger.warn(
       { error, needsAction: true },

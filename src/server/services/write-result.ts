@@ -1,0 +1,18 @@
+// Checks the result of a user's state machine before it becomes a response. A bare node hands any value to its proposer.
+
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
+import { shown } from "../../util/shown.js";
+
+/** @throws RaftNodeError `outcomeUnknown` if the result is not bytes */
+export function requireBytes(applied: ProposeResult): ProposeResult {
+  const result: unknown = applied.result;
+  // Protobuf also encodes an array of bytes, and omits an empty string.
+  if (ArrayBuffer.isView(result) || Array.isArray(result) || result === "") return applied;
+  // A string is the user's data, and may be large.
+  const got = typeof result === "string" ? "a string" : shown(result);
+  throw new RaftNodeError(
+    "outcomeUnknown",
+    `the command was applied, but the state machine's apply returned ${got} as its result: return bytes, as in Buffer.from(text)`,
+  );
+}

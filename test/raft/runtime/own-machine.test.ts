@@ -1,0 +1,293 @@
+// A user's state machine may use every freedom of its contract, and a mistake in it is named.
+
+import { expect, test } from "vitest";
+import type { RaftNodeOptions } from "../../../src/raft/runtime/options.js";
+import type { Command, SnapshotSink, StateMachine } from "../../../src/raft/runtime/ports.js";
+import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
+import { ManualClock, MemoryLog, MemoryNetwork, MemorySnapshots } from "../../../src/testing.js";
+import { gate } from "../../support/gate.js";
+import { errorOf } from "../../support/node-harness.js";
+import { bytesOf, textOf } from "../../support/node-machine.js";
+
+/** Keeps its commands in memory, and writes each as one chunk of a snapshot. Tests replace its parts. */
+class Rows implements StateMachine {
+  inMemory = true;
+  appliedIndex = 0n;
+  durableIndex = 0n;
+  rows: string[] = [];
+  fail: (error: Error) => void = () => {};
+  write = async (chunks: readonly Uint8Array[], sink: SnapshotSink): Promise<void> => {
+    for (const chunk of chunks) await sink(chunk);
+  };
+
+  async apply(commands: readonly Command[], appliedIndex: bigint): Promise<Uint8Array[]> {
+    this.rows.push(...commands.map(({ data }) => textOf(data)));
+    this.appliedIndex = appliedIndex;
+    return commands.map(() => new Uint8Array());
+  }
+
+  async snapshot() {
+    const chunks = this.rows.map((row) => bytesOf(`${row}\n`));
+    const write = (sink: SnapshotSink) => this.write(chunks, sink);
+    return { appliedIndex: this.appliedIndex, write, release: () => {} };
+  }
+
+  async restore(appliedIndex: bigint, body: AsyncIterable<Uint8Array>): Promise<void> {
+    let text = "";
+    for await (const chunk of body) text += textOf(chunk);
+    this.rows = text.split("\n").slice(0, -1);
+    this.appliedIndex = appliedIndex;
+  }
+
+  watchStateFailure(listener: (error: Error) => void): void {
+    this.fail = listener;
+  }
+
+  async close(): Promise<void> {}
+}
+
+/** The disk and the clock of a sole voter, which outlive its starts. */
+class Host {
+  readonly clock = new ManualClock();
+  readonly snapshots = new MemorySnapshots();
+  readonly warnings: string[] = [];
+  log = new MemoryLog({ clock: this.clock, members: [{ id: 1n, address: "node-1:7000" }] });
+
+  async start(stateMachine: StateMachine, options: Partial<RaftNodeOptions> = {}): Promise<RaftNode> {
+    const { clock, snapshots } = this;
+    this.log = new MemoryLog({ clock, recoverFrom: this.log });
+    const warn = (_: object, message: string) => this.warnings.push(message);
+    const node = await RaftNode.start({
+      id: 1n,
+      clusterId: "own",
+      log: this.log,
+      snapshots,
+      stateMachine,
+      transport: new MemoryNetwork(clock).connect(snapshots),
+      clock,
+      logger: { debug: () => {}, info: () => {}, warn, error: () => {} },
+      ...options,
+    });
+    await clock.advance(5_000);
+    return node;
+  }
+
+  async resultOf<T>(call: Promise<T>): Promise<T> {
+    await Promise.allSettled([call, this.clock.advance(100)]);
+    return call;
+  }
+
+  async write(node: RaftNode, rows: readonly string[]): Promise<void> {
+    for (const row of rows) await this.resultOf(node.propose(bytesOf(row)));
+  }
+
+  async rowsAfterRestart(): Promise<readonly string[]> {
+    const machine = new Rows();
+    await this.start(machine);
+    return machine.rows;
+  }
+}
+
+/** Returns a machine as it could be written in JavaScript, which checks no types. */
+function rowsWith(members: PropertyDescriptorMap): Rows {
+  return Object.defineProperties(new Rows(), members);
+}
+
+async function started(machine = new Rows()) {
+  const host = new Host();
+  const node = await host.start(machine);
+  await host.write(node, ["a", "b", "c"]);
+  return { host, node, machine };
+}
+
+const CARELESS_WRITERS: readonly (readonly [string, (sink: SnapshotSink, chunk: Uint8Array) => unknown])[] = [
+  ["does not await the sink", (sink, chunk) => void sink(chunk)],
+  ["ignores an error of the sink", (sink, chunk) => sink(chunk).catch(() => {})],
+];
+
+test.each(CARELESS_WRITERS)(
+  "a stop discards the snapshot that it cuts, if the writer %s",
+  async (_, pass) => {
+    const { host, node, machine } = await started();
+    const { open, opened } = gate();
+    machine.write = async (chunks, sink) => {
+      for (const chunk of chunks) await Promise.all([pass(sink, chunk), opened]);
+    };
+    const taking = errorOf(node.takeSnapshot());
+    await host.clock.settle();
+    const stopping = node.stop();
+    await host.clock.settle();
+    open();
+    await host.resultOf(Promise.all([stopping, taking]));
+    expect(host.snapshots.latest()).toBeUndefined();
+    expect(await host.rowsAfterRestart()).toEqual(["a", "b", "c"]);
+  },
+);
+
+test.each(CARELESS_WRITERS)(
+  "a chunk that the store refuses fails the snapshot, if the writer %s",
+  async (_, pass) => {
+    const { host, node, machine } = await started();
+    const create = host.snapshots.create.bind(host.snapshots);
+    host.snapshots.create = (metadata, membership, write) =>
+      create(metadata, membership, (sink) =>
+        write((chunk) => (textOf(chunk) === "b\n" ? Promise.reject(new Error("no space")) : sink(chunk))),
+      );
+    machine.write = async (chunks, sink) => {
+      for (const chunk of chunks) await pass(sink, chunk);
+    };
+    await expect(host.resultOf(node.takeSnapshot())).rejects.toThrow("no space");
+    expect(host.snapshots.latest()).toBeUndefined();
+  },
+);
+
+test("a stop keeps a snapshot whose chunks were all accepted", async () => {
+  const { host, node, machine } = await started();
+  const { open, opened } = gate();
+  machine.write = async (chunks, sink) => {
+    await Promise.all([...chunks.map(sink), opened]);
+  };
+  const taking = Promise.allSettled([node.takeSnapshot()]);
+  await host.clock.settle();
+  const stopping = node.stop();
+  await host.clock.settle();
+  open();
+  await host.resultOf(Promise.all([stopping, taking]));
+  expect(host.snapshots.latest()?.metadata?.index).toBe(machine.appliedIndex);
+});
+
+test.each<readonly [string, (machine: Rows, index: bigint) => Promise<Uint8Array[]>]>([
+  ["throws", () => Promise.reject(new Error("the helper was closed"))],
+  ["returns no result", async () => []],
+  [
+    "reports that the state has failed",
+    async (machine) => {
+      machine.fail(new Error("the file is damaged"));
+      return [new Uint8Array()];
+    },
+  ],
+])("a stop saves no snapshot after an apply that %s meanwhile", async (_, end) => {
+  const { host, node, machine } = await started();
+  const { open, opened } = gate();
+  machine.apply = async (_commands, index) => {
+    machine.rows.push("half of d");
+    await opened;
+    return end(machine, index);
+  };
+  const proposing = errorOf(node.propose(bytesOf("d")));
+  await host.clock.advance(100);
+  const stopping = node.stop({ handOverMs: 0, saveMs: 1_000 });
+  await host.clock.settle();
+  open();
+  await host.resultOf(Promise.all([stopping, proposing]));
+  expect(host.warnings).toEqual([expect.stringContaining("the state was not saved")]);
+  expect(await host.rowsAfterRestart()).toEqual(["a", "b", "c", "d"]);
+});
+
+test("a machine may return early at the last command of a batch that ends with an empty entry", async () => {
+  const { host, node } = await started();
+  await host.resultOf(node.stop());
+  // The next start commits the empty entry of its term, and the start after that replays all entries in one batch.
+  await host.resultOf((await host.start(new Rows())).stop());
+  const machine = new Rows();
+  const apply = machine.apply.bind(machine);
+  machine.apply = (commands, index) => apply(commands, commands.at(-1)?.index ?? index);
+  const restarted = await host.start(machine);
+  await host.write(restarted, ["d"]);
+  expect(machine.rows).toEqual(["a", "b", "c", "d"]);
+});
+
+const COMPACTION = { afterEntries: 10, keepEntries: 2 };
+const MANY_ROWS = Array.from({ length: 30 }, (_, at) => `row ${at}`);
+
+test("a machine without a durableIndex gets one warning, and its log is compacted behind snapshots", async () => {
+  const host = new Host();
+  const machine = rowsWith({ inMemory: { value: undefined }, durableIndex: { value: undefined } });
+  const node = await host.start(machine, { compaction: COMPACTION });
+  await host.write(node, MANY_ROWS);
+  await host.resultOf(node.stop());
+  expect(host.warnings).toEqual([expect.stringContaining("has no durableIndex")]);
+  expect(host.log.storage.firstIndex()).toBeGreaterThan(10n);
+  expect(await host.rowsAfterRestart()).toEqual(MANY_ROWS);
+});
+
+test.each([20, "20"])(
+  "the log is compacted up to a durableIndex of %j, without a snapshot",
+  async (value) => {
+    const host = new Host();
+    const machine = rowsWith({ inMemory: { value: false }, durableIndex: { value } });
+    await host.write(await host.start(machine, { compaction: COMPACTION }), MANY_ROWS);
+    expect(host.log.storage.firstIndex()).toBe(19n);
+    expect([host.snapshots.latest(), ...host.warnings]).toEqual([undefined]);
+  },
+);
+
+test.each<readonly [string, () => StateMachine, RegExp]>([
+  ["has a number as its appliedIndex", () => rowsWith({ appliedIndex: { value: 0 } }), /must be a bigint/],
+  ["is a plain state", () => ({ apply: () => "" }) as never, /wrap a plain state/],
+  [
+    "skips an empty batch",
+    () => rowsWith({ apply: { value: () => [] } }),
+    /set appliedIndex to its second argument, also if there are no commands/,
+  ],
+  [
+    "turns its index into a number",
+    () => {
+      const machine = new Rows();
+      const apply = machine.apply.bind(machine);
+      machine.apply = (commands, index) => apply(commands, Number(index) as never);
+      return machine;
+    },
+    /at index 1, which is not a bigint/,
+  ],
+])("the start names the mistake of a machine that %s", async (_, make, problem) => {
+  await expect(new Host().start(make())).rejects.toThrow(problem);
+});
+
+test("a snapshot whose appliedIndex is a number works, and gets a warning", async () => {
+  const { host, node, machine } = await started();
+  const pinned = await machine.snapshot();
+  machine.snapshot = async () => ({ ...pinned, appliedIndex: Number(pinned.appliedIndex) as never });
+  await host.resultOf(node.takeSnapshot());
+  expect(host.snapshots.latest()?.metadata?.index).toBe(machine.appliedIndex);
+  expect(host.warnings).toEqual([expect.stringContaining("snapshot is not a bigint")]);
+});
+
+test("the proposer learns that its result is undefined, and the node continues", async () => {
+  const { host, node, machine } = await started();
+  const apply = machine.apply.bind(machine);
+  machine.apply = async (commands, index) => (await apply(commands, index)).map(() => undefined as never);
+  const error = await host.resultOf(errorOf(node.propose(bytesOf("d"))));
+  expect(error).toMatchObject({ code: "outcomeUnknown" });
+  expect(error.message).toMatch(/apply returned undefined/);
+  expect(node.status().state).toBe("running");
+});
+
+test("chunks that arrive after their write has resolved get one warning", async () => {
+  const { host, node, machine } = await started();
+  machine.write = async (chunks, sink) => {
+    for (const chunk of chunks) host.clock.after(1, () => sink(chunk));
+  };
+  await host.resultOf(node.takeSnapshot());
+  await host.resultOf(node.takeSnapshot());
+  expect(host.warnings).toEqual([expect.stringContaining("after its snapshot's write had resolved")]);
+});
+
+test.each([
+  [1, []],
+  [300_000, [expect.stringContaining("did not read the whole snapshot")]],
+])(
+  "a restore that reads one chunk is warned only if more follow, with a row of %i bytes",
+  async (size, warnings) => {
+    const { host, node } = await started();
+    await host.write(node, ["x".repeat(size)]);
+    await host.resultOf(node.stop({ saveMs: 1_000 }));
+    const machine = new Rows();
+    machine.restore = async (index, body) => {
+      await body[Symbol.asyncIterator]().next();
+      machine.appliedIndex = index;
+    };
+    await host.start(machine);
+    expect(host.warnings).toEqual(warnings);
+  },
+);
