@@ -1,7 +1,8 @@
 // `npm run example` runs three nodes and three brokers of examples/placement-center in a temporary folder. It kills a broker and
 // the leader, freezes another broker, and checks after each step that the live brokers share the partitions.
+// `npm run example -- own-state-machine` runs three nodes of that example, and its client before and after it kills the leader.
 
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { createServer } from "node:net";
@@ -9,12 +10,24 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { promisify } from "node:util";
 import { createClient } from "@connectrpc/connect";
 import { buildSync } from "esbuild";
 import { ensureBuilt } from "./ensure-built.mjs";
 
 const PARTITIONS = 6;
 const DEADLINE_MS = 60_000;
+
+const EXAMPLES = new Map([
+  ["placement-center", runPlacementCenter],
+  ["own-state-machine", runOwnStateMachine],
+]);
+const [example = "placement-center"] = process.argv.slice(2);
+const runExample = EXAMPLES.get(example);
+if (runExample === undefined) {
+  console.error(`There is no example ${example}. Choose ${[...EXAMPLES.keys()].join(" or ")}.`);
+  process.exit(2);
+}
 
 await ensureBuilt();
 const { clusterTransport, connectDatabase } = await import("raft-node/client");
@@ -23,20 +36,21 @@ const { RaftMetricsService } = await import("raft-node/advanced");
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const folder = mkdtempSync(join(tmpdir(), "raft-node-example-"));
 const programs = [];
+const ending = new AbortController();
 const interruption = new Promise((resolve) => {
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => resolve(1));
   process.stdout.on("error", () => resolve(1));
 });
 
 /** Compiles the example into a project of its own, because Node.js 20 runs no TypeScript. */
-function install() {
+function install(entryPoints) {
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(root, join(folder, "node_modules/raft-node"), "junction");
-  for (const scope of ["node_modules/@bufbuild", "node_modules/@connectrpc"])
-    symlinkSync(join(root, scope), join(folder, scope), "junction");
+  for (const path of ["node_modules/@bufbuild", "node_modules/@connectrpc", "node_modules/lmdb"])
+    symlinkSync(join(root, path), join(folder, path), "junction");
   buildSync({
-    absWorkingDir: join(root, "examples/placement-center"),
-    entryPoints: ["./main.ts", "./broker.ts", "./gen/placement_pb.ts"],
+    absWorkingDir: join(root, "examples", example),
+    entryPoints,
     outdir: folder,
     outExtension: { ".js": ".mjs" },
     bundle: true,
@@ -44,7 +58,6 @@ function install() {
     packages: "external",
     tsconfigRaw: {},
   });
-  return import(pathToFileURL(join(folder, "gen/placement_pb.mjs")).href);
 }
 
 async function freeAddresses(length) {
@@ -122,13 +135,36 @@ async function freeze(broker, storage, others, topics) {
   console.log(`  ${broker.name} has served nothing${exception}, and has exited`);
 }
 
-async function runSteps() {
-  const [{ PlacementService }, endpoints] = await Promise.all([install(), freeAddresses(3)]);
+async function votersOf(metrics) {
+  const { membership } = await metrics.members({});
+  return membership.members.filter(({ learner }) => !learner);
+}
+
+function startNodes(endpoints, env) {
+  return endpoints.map((address, at) =>
+    start(`node ${address}`, "main.mjs", { ...env, ADVERTISE: address, DATA_DIR: `data-${at}` }),
+  );
+}
+
+async function findLeader(metrics, nodes) {
+  let leader;
+  await until("a leader", async () => {
+    const { leaderId } = await metrics.leader({});
+    const address = (await votersOf(metrics)).find(({ id }) => id === leaderId)?.address;
+    leader = nodes.find(({ name }) => name === `node ${address}`);
+    return leader !== undefined;
+  });
+  return leader;
+}
+
+async function runPlacementCenter() {
+  install(["./main.ts", "./broker.ts", "./gen/placement_pb.ts"]);
+  const { PlacementService } = await import(pathToFileURL(join(folder, "gen/placement_pb.mjs")).href);
+  const endpoints = await freeAddresses(3);
   const options = { endpoints, clusterId: `example-${process.pid}`, deadlineMs: DEADLINE_MS };
   const transport = clusterTransport(options);
   const placement = createClient(PlacementService, transport);
   const metrics = createClient(RaftMetricsService, transport);
-  const voters = async () => (await metrics.members({})).membership.members.filter(({ learner }) => !learner);
 
   console.log("Start three nodes and three brokers.");
   const env = {
@@ -137,16 +173,14 @@ async function runSteps() {
     ENDPOINTS: endpoints.join(),
     BROKER_TIMEOUT_MS: "6000",
   };
-  const nodes = endpoints.map((address, at) =>
-    start(`node ${address}`, "main.mjs", { ...env, ADVERTISE: address, DATA_DIR: `data-${at}` }),
-  );
+  const nodes = startNodes(endpoints, env);
   const brokers = ["1", "2", "3"].map((ID) =>
     start(`broker ${ID}`, "broker.mjs", { ...env, ID, STORAGE: `writes-${ID}` }),
   );
   await until("the brokers to start", () =>
     brokers.every(({ output }) => output.includes("has 0 partitions")),
   );
-  await until("all nodes to vote", async () => (await voters()).length === nodes.length);
+  await until("all nodes to vote", async () => (await votersOf(metrics)).length === nodes.length);
   await showPartitions(brokers, []);
 
   console.log("Create the topic orders.");
@@ -157,12 +191,7 @@ async function runSteps() {
   await brokers.pop().kill();
   await showPartitions(brokers, ["orders"]);
 
-  let leader;
-  await until("a leader", async () => {
-    const { leaderId } = await metrics.leader({});
-    leader = nodes[endpoints.indexOf((await voters()).find(({ id }) => id === leaderId)?.address)];
-    return leader !== undefined;
-  });
+  const leader = await findLeader(metrics, nodes);
   console.log(`Kill the leader, ${leader.name}, and create the topic payments.`);
   await leader.kill();
   await placement.createTopic({ name: "payments", partitions: PARTITIONS });
@@ -179,11 +208,39 @@ async function runSteps() {
   return 0;
 }
 
-const status = await Promise.race([runSteps(), interruption]).catch((error) => {
+async function runOwnStateMachine() {
+  install(["./main.ts", "./client.ts"]);
+  const endpoints = await freeAddresses(3);
+  const clusterId = `example-${process.pid}`;
+  const transport = clusterTransport({ endpoints, clusterId, deadlineMs: DEADLINE_MS });
+  const metrics = createClient(RaftMetricsService, transport);
+  const runClient = async (topic, epoch) => {
+    const options = { cwd: folder, env: { ENDPOINTS: endpoints.join() }, signal: ending.signal };
+    const { stdout } = await promisify(execFile)(process.execPath, ["client.mjs", topic], options);
+    console.log(stdout.trimEnd().replaceAll(/^/gm, "  "));
+    if (!stdout.includes(`broker 1 has epoch ${epoch}\n`)) throw new Error(`broker 1 lacks epoch ${epoch}`);
+  };
+
+  console.log("Start three nodes, register two brokers, and create the topic orders.");
+  const nodes = startNodes(endpoints, { CLUSTER_ID: clusterId, ADDRESSES: endpoints.join() });
+  await until("the nodes to start", () => nodes.every(({ output }) => output.includes("listens")));
+  await until("all nodes to vote", async () => (await votersOf(metrics)).length === nodes.length);
+  await runClient("orders", 1);
+
+  const leader = await findLeader(metrics, nodes);
+  console.log(`Kill the leader, ${leader.name}, register the brokers again, and create the topic payments.`);
+  await leader.kill();
+  await runClient("payments", 2);
+  console.log("The new leader has continued from the same state.");
+  return 0;
+}
+
+const status = await Promise.race([runExample(), interruption]).catch((error) => {
   for (const { name, output } of programs) console.error(`--- ${name}\n${output}`);
   console.error(`The example has failed: ${error.message}`);
   return 1;
 });
+ending.abort();
 await Promise.all(programs.map(({ kill }) => kill()));
 rmSync(folder, { recursive: true, force: true });
 // After an interruption, a call may still be retrying.

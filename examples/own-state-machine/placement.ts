@@ -1,0 +1,68 @@
+// What the commands do to the rows. Every node runs this code, so it reads no clock, random number or setting.
+
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { Code } from "@connectrpc/connect";
+import type { Database } from "lmdb";
+import type { Request } from "./commands.js";
+import {
+  type Broker,
+  BrokerSchema,
+  type CreateTopicRequest,
+  type Outcome,
+  OutcomeSchema,
+  type RegisterBrokerRequest,
+  type Topic,
+  TopicSchema,
+} from "./gen/placement_pb.js";
+
+/** The whole replicated state. The prefix of a key says what its value is. */
+export type Rows = Database<Uint8Array, string>;
+
+/** "0" is the character after "/". */
+const ALL_BROKERS = { start: "broker/", end: "broker0" };
+
+export function getBroker(rows: Rows, id: number): Broker | undefined {
+  const value = rows.get(`broker/${id}`);
+  return value && fromBinary(BrokerSchema, value);
+}
+
+export function getTopic(rows: Rows, name: string): Topic | undefined {
+  const value = rows.get(`topic/${name}`);
+  return value && fromBinary(TopicSchema, value);
+}
+
+export function execute(rows: Rows, request: Request): Outcome {
+  switch (request.case) {
+    case "registerBroker":
+      return registerBroker(rows, request.value);
+    case "createTopic":
+      return createTopic(rows, request.value);
+  }
+}
+
+function registerBroker(rows: Rows, { id, address }: RegisterBrokerRequest): Outcome {
+  const epoch = (getBroker(rows, id)?.epoch ?? 0n) + 1n;
+  const broker = toBinary(BrokerSchema, create(BrokerSchema, { id, address, epoch }));
+  rows.putSync(`broker/${id}`, broker);
+  return response(broker);
+}
+
+function createTopic(rows: Rows, { name, partitions }: CreateTopicRequest): Outcome {
+  if (rows.doesExist(`topic/${name}`)) return refusal(Code.AlreadyExists, `the topic ${name} exists`);
+  const ids = Array.from(rows.getRange(ALL_BROKERS), ({ value }) => fromBinary(BrokerSchema, value).id);
+  if (ids.length === 0) return refusal(Code.NotFound, "there is no broker yet");
+  const brokers: number[] = [];
+  while (brokers.length < partitions) brokers.push(...ids.slice(0, partitions - brokers.length));
+  const topic = toBinary(TopicSchema, create(TopicSchema, { name, brokers }));
+  rows.putSync(`topic/${name}`, topic);
+  return response(topic);
+}
+
+function response(value: Uint8Array): Outcome {
+  return create(OutcomeSchema, { result: { case: "response", value } });
+}
+
+/** A refusal is a result, because an exception in `apply` would stop every node. */
+export function refusal(code: Code, message: string): Outcome {
+  return create(OutcomeSchema, { result: { case: "refusal", value: { code, message } } });
+}

@@ -1,0 +1,140 @@
+// Tests the store on real files: alone, and on three nodes whose clock the test ticks by hand.
+
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { after, test } from "node:test";
+import { fromBinary } from "@bufbuild/protobuf";
+import { type TestCluster, type TestNode, testCluster } from "raft-node/testing";
+import { encodeCommand } from "./commands.js";
+import { OutcomeSchema } from "./gen/placement_pb.js";
+import { MAX_RECEIPTS } from "./receipts.js";
+import { Store } from "./store.js";
+
+const root = mkdtempSync(join(tmpdir(), "placement-"));
+after(() => rmSync(root, { recursive: true }));
+
+function newFolder(): string {
+  return mkdtempSync(join(root, "test-"));
+}
+
+function register(requestId: string, id = 1, address = "broker:9092"): Uint8Array {
+  return encodeCommand({ case: "registerBroker", value: { requestId, id, address } });
+}
+
+function createTopic(requestId: string, name = "orders", partitions = 3): Uint8Array {
+  return encodeCommand({ case: "createTopic", value: { requestId, name, partitions } });
+}
+
+function refusalIn(outcome: Uint8Array): string | undefined {
+  const { result } = fromBinary(OutcomeSchema, outcome);
+  return result.case === "refusal" ? result.value.message : undefined;
+}
+
+function startCluster(): Promise<TestCluster<TestNode<Store>>> {
+  const folder = newFolder();
+  return testCluster({ size: 3, seed: 1, machine: ({ id }) => new Store(join(folder, String(id))) });
+}
+
+function apply(store: Store, commands: readonly Uint8Array[]): Promise<Uint8Array[]> {
+  const entries = commands.map((data, at) => ({
+    index: store.appliedIndex + BigInt(at + 1),
+    term: 1n,
+    data,
+  }));
+  return store.apply(entries, store.appliedIndex + BigInt(commands.length));
+}
+
+test("a retry on the next leader takes effect once, and returns the first result", async (t) => {
+  const cluster = await startCluster();
+  t.after(() => cluster.close());
+  const first = await cluster.leader();
+  const result = await first.propose(register("a"));
+
+  cluster.crash(first.id);
+  await cluster.tick(30);
+  const second = await cluster.leader();
+  await second.propose(register("b"));
+
+  assert.deepEqual(await second.propose(register("a")), result);
+  assert.equal(await second.read((store) => store.broker(1)?.epoch), 2n);
+});
+
+test("a new node gets the rows and the receipts from a snapshot", async (t) => {
+  const cluster = await startCluster();
+  t.after(() => cluster.close());
+  const leader = await cluster.leader();
+  for (const command of [register("a", 1), register("b", 2), createTopic("c")]) await leader.propose(command);
+  await leader.compact();
+
+  const added = await cluster.add();
+  await added.propose(register("a", 1));
+
+  assert.deepEqual(await added.read((store) => store.topic("orders")?.brokers), [1, 2, 1]);
+  assert.equal(await added.read((store) => store.broker(1)?.epoch), 1n);
+});
+
+test("a refusal is a result, which a retry gets too", async (t) => {
+  const cluster = await startCluster();
+  t.after(() => cluster.close());
+  const refusalOf = async (command: Uint8Array) => refusalIn(await cluster.node(1).propose(command));
+
+  assert.equal(await refusalOf(createTopic("a")), "there is no broker yet");
+  assert.equal(await refusalOf(register("b")), undefined);
+  assert.equal(await refusalOf(createTopic("a")), "there is no broker yet");
+  assert.equal(await refusalOf(createTopic("c")), undefined);
+  assert.equal(await refusalOf(createTopic("d")), "the topic orders exists");
+  assert.equal(await refusalOf(register("c")), "another request has used this request_id");
+});
+
+test("bad input is refused on every node, and does not reach the log", async (t) => {
+  const cluster = await startCluster();
+  t.after(() => cluster.close());
+  const { machine } = await cluster.leader();
+  await cluster.tick(5);
+  const before = machine.appliedIndex;
+  const bad = [
+    Uint8Array.of(255, 255),
+    Uint8Array.of(120, 1),
+    register(""),
+    register("a", 0),
+    register("a", 1, "x".repeat(256)),
+    createTopic("a", ""),
+    createTopic("a", "nul\0"),
+    createTopic("a", "x".repeat(2_000)),
+    createTopic("a", "orders", 0),
+    createTopic("a", "orders", 2 ** 32 - 1),
+  ];
+
+  for (const node of cluster.nodes)
+    for (const command of bad) await assert.rejects(node.propose(command), { code: "invalidArgument" });
+
+  await cluster.tick(5);
+  assert.equal(machine.appliedIndex, before);
+});
+
+test("a batch that throws stores neither its rows nor its index", async (t) => {
+  const folder = newFolder();
+  const store = new Store(folder);
+  await apply(store, [register("a")]);
+  await assert.rejects(apply(store, [register("b"), Uint8Array.of(255, 255)]));
+  await store.close();
+
+  const reopened = new Store(folder);
+  t.after(() => reopened.close());
+  assert.equal(reopened.appliedIndex, 1n);
+  assert.equal(reopened.broker(1)?.epoch, 1n);
+});
+
+test("only the oldest request id is forgotten when the receipts are full", async (t) => {
+  const store = new Store(newFolder());
+  t.after(() => store.close());
+  const commands = Array.from({ length: MAX_RECEIPTS + 1 }, (_, at) => register(`id-${at}`));
+  await apply(store, commands);
+
+  await apply(store, [register("id-1")]);
+  assert.equal(store.broker(1)?.epoch, BigInt(commands.length));
+  await apply(store, [register("id-0")]);
+  assert.equal(store.broker(1)?.epoch, BigInt(commands.length + 1));
+});
