@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { Readable } from "node:stream";
 import { after, test } from "node:test";
 import { fromBinary } from "@bufbuild/protobuf";
 import { type TestCluster, type TestNode, testCluster } from "raft-node/testing";
@@ -44,6 +45,14 @@ function apply(store: Store, commands: readonly Uint8Array[]): Promise<Uint8Arra
     data,
   }));
   return store.apply(entries, store.appliedIndex + BigInt(commands.length));
+}
+
+async function bodyOf(store: Store): Promise<Uint8Array[]> {
+  const chunks: Uint8Array[] = [];
+  const snapshot = await store.snapshot();
+  await snapshot.write(async (chunk) => void chunks.push(chunk));
+  snapshot.release();
+  return chunks;
 }
 
 test("a retry on the next leader takes effect once, and returns the first result", async (t) => {
@@ -125,6 +134,26 @@ test("a batch that throws stores neither its rows nor its index", async (t) => {
   t.after(() => reopened.close());
   assert.equal(reopened.appliedIndex, 1n);
   assert.equal(reopened.broker(1)?.epoch, 1n);
+});
+
+test("reads see the old state until a restore is complete, and a failed one leaves no rows behind", async (t) => {
+  const [source, store] = [new Store(newFolder()), new Store(newFolder())];
+  t.after(() => Promise.all([source.close(), store.close()]));
+  await apply(store, [register("a", 1)]);
+  const emptyBody = await bodyOf(source);
+  await apply(source, [register("b", 2)]);
+  const body = await bodyOf(source);
+
+  async function* breakOff(): AsyncGenerator<Uint8Array> {
+    yield* body;
+    assert.deepEqual([store.broker(1)?.id, store.broker(2)?.id], [1, undefined]);
+    throw new Error("the node stops");
+  }
+  await assert.rejects(store.restore(5n, breakOff()), /the node stops/);
+  assert.equal(store.appliedIndex, 1n);
+
+  await store.restore(5n, Readable.from(emptyBody));
+  assert.deepEqual([store.broker(1), store.broker(2)], [undefined, undefined]);
 });
 
 test("only the oldest request id is forgotten when the receipts are full", async (t) => {

@@ -12,7 +12,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { join, posix } from "node:path";
+import { dirname, join, posix } from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { lockedVersions, NpmProject, npm } from "../support/npm-project.js";
@@ -22,7 +22,7 @@ import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
 import { words } from "../support/words.js";
-import { saveFiles } from "./script.js";
+import { blocksOf, freeDecade, runScript, saveFiles } from "./script.js";
 
 /** npm installs the build tools, and builds the package. */
 const GIT_TIMEOUT_MS = 450_000;
@@ -128,6 +128,40 @@ test.each(["yarn", "pnpm"] as const)(
     );
     expect(stripVTControlCharacters(run("node", "try.mjs"))).toMatch(/'Ada'.*'Ada'.*taken \{ seat: 12 \}/s);
     expect(run("raft-node", "--version")).toContain(JSON.parse(readText("package.json")).version);
+  },
+);
+
+test.each(["npm", "pnpm"] as const)(
+  "the example with its own state machine compiles and runs as its README says when installed by %s",
+  async (name) => {
+    const [, running] = blocksOf(readText("examples/own-state-machine/README.md"));
+    const target = name === "npm" ? project : new NpmProject("module");
+    if (name === "pnpm") {
+      onTestFinished(() => target.remove());
+      // Unlike npm, pnpm lets a project import only the packages that it names.
+      const imported = ["lmdb", "@bufbuild/protobuf", "@connectrpc/connect", "@connectrpc/connect-node"];
+      target.write(
+        "package.json",
+        JSON.stringify({ private: true, type: "module", resolutions: lockedVersions() }),
+      );
+      const specs = [...imported, "@types/node"].map((dependency) => {
+        const { version } = JSON.parse(readText(`node_modules/${dependency}/package.json`));
+        return `${dependency}@${version}`;
+      });
+      packageManager(name, target.folder)("add", `raft-node@file:${archive}`, ...specs);
+    }
+
+    // The compiler stands in for tsx, and checks the types too.
+    const compiler = join(PROJECT_ROOT, "node_modules/typescript/bin/tsc");
+    const build = `node '${compiler}' --module nodenext --target es2023 --strict --types node --skipLibCheck`;
+    const script = (running?.commands ?? "")
+      .replace(/^cp .*$/m, `$&\n${build} own-state-machine/*.ts`)
+      .replaceAll(/--import tsx (\S+)\.ts/g, "$1.js")
+      .replaceAll("127.0.0.1:700", `127.0.0.1:${await freeDecade()}`);
+    const options = { cwd: target.folder, path: dirname(process.execPath), timeoutMs: 300_000 };
+    const { status, output } = await runScript(`${script}wait`, options);
+    expect(status, output).toBe(0);
+    expect(output).toContain("the partitions of orders are on brokers 1, 2, 1\n");
   },
 );
 

@@ -15,7 +15,12 @@ function newProject(): string {
   const folder = temporaryFolder();
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
-  for (const name of ["node_modules/zod", "node_modules/@bufbuild", "node_modules/lmdb"]) {
+  for (const name of [
+    "node_modules/zod",
+    "node_modules/@bufbuild",
+    "node_modules/@connectrpc",
+    "node_modules/lmdb",
+  ]) {
     symlinkSync(join(PROJECT_ROOT, name), join(folder, name));
   }
   return folder;
@@ -102,17 +107,27 @@ test("the function in docs/library/runtime.md waits for a learner, and is safe t
   expect(output).toBe("membershipRefused 1,2 1,2\n");
 });
 
-test("the recipe for tenants passes the tests of its hook", () => {
+function runExampleTests(path: string): string {
   const project = newProject();
   buildSync({
-    entryPoints: [join(PROJECT_ROOT, "examples/database/tenants.test.ts")],
+    entryPoints: [join(PROJECT_ROOT, "examples", path)],
     outfile: join(project, "tests.mjs"),
     bundle: true,
     format: "esm",
-    platform: "node",
-    external: ["raft-node", "zod"],
+    packages: "external",
+    tsconfigRaw: {},
   });
-  expect(runTests(project, "tests.mjs")).toMatch(/# pass 3\n# fail 0\n/);
+  return runTests(project, "tests.mjs");
+}
+
+test("the recipe for tenants passes the tests of its hook", () => {
+  expect(runExampleTests("database/tenants.test.ts")).toMatch(/# pass 3\n# fail 0\n/);
+});
+
+test("the example with its own state machine passes its tests", () => {
+  expect(runExampleTests("own-state-machine/store.test.ts")).toMatch(
+    /# pass [1-9]\d*\n# fail 0\n# cancelled 0\n/,
+  );
 });
 
 describe("the placement center and its earlier releases", () => {

@@ -19,12 +19,18 @@ export const LANGUAGES: readonly Language[] = EXAMPLE_PYTHON ? ["TypeScript", "P
 
 /** Compiles the example into a project of its own, which uses the built package. */
 export async function installExample(checkout = PROJECT_ROOT): Promise<string> {
+  const folder = linkedProject(checkout);
+  await compile(join(checkout, "examples/placement-center"), ["main", "broker", "gen/placement_pb"], folder);
+  return folder;
+}
+
+/** Creates an empty project with links to the built package, and to the packages that the examples import. */
+export function linkedProject(checkout = PROJECT_ROOT): string {
   const folder = temporaryFolder();
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(checkout, join(folder, "node_modules/raft-node"));
-  for (const scope of ["node_modules/@bufbuild", "node_modules/@connectrpc"])
-    symlinkSync(join(checkout, scope), join(folder, scope));
-  await compile(join(checkout, "examples/placement-center"), ["main", "broker", "gen/placement_pb"], folder);
+  for (const path of ["node_modules/@bufbuild", "node_modules/@connectrpc", "node_modules/lmdb"])
+    symlinkSync(join(checkout, path), join(folder, path));
   return folder;
 }
 
