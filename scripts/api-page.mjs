@@ -13,6 +13,22 @@ const NAME_LINK = /\[`([^`]+)`\]\(([^):#\s]*)(?:#([^)]*))?\)/g;
 const MIN_SHARED_MEMBERS = 5;
 const KINDS = { class: "Class", interface: "Interface", type: "Type", function: "Function", enum: "Enum" };
 
+/** A user implements these, and so needs every type that their members name. */
+const PORTS = ["StateMachine", "StateMachineSnapshot", "DurableLog", "SnapshotStore", "PeerTransport"];
+/** The section of `RaftNode` lists these members first, in this order. */
+const EVERYDAY_MEMBERS =
+  `start initialize leaderKnown propose readIndex id isLeader leaderId leaderAddress membership addLearner promote
+  removeNode transferLeadership status on fatal stop`.split(/\s+/);
+
+/** Returns the exported names that a page of the library shows as code. */
+export function libraryNames(path, text) {
+  if (!path.startsWith("docs/library/")) return [];
+  const code = [...text.matchAll(/```(?:js|ts)\n.*?```|`[^`\n]+`/gs)].join("\n");
+  const exported = exportedNames();
+  // A name without a capital letter, such as `table`, may be any word.
+  return (code.match(/\b\w*[A-Z]\w*\b/g) ?? []).filter((name) => exported.has(name));
+}
+
 /** Returns the links of a page that lead from a name to the API page. */
 export function nameLinks(path, text) {
   return [...text.matchAll(NAME_LINK)]
@@ -42,6 +58,9 @@ export async function apiSections(names) {
     if (section.heading.startsWith(KINDS.function))
       for (const [options] of symbol.declarations[0].getText().matchAll(/\b[A-Z]\w+Options\b/g))
         wanted.add(options);
+    if (PORTS.includes(name))
+      for (const { signature } of section.members)
+        for (const [type] of signature.matchAll(/\b[A-Z]\w+/g)) wanted.add(type);
   }
   return withMemberLists([...sections].sort(([a], [b]) => a.localeCompare(b, "en")));
 }
@@ -61,10 +80,22 @@ function withMemberLists(sections) {
       links.push(`It also has these members of [${other}](#${anchor}): ${[...names].join(", ")}.`);
     }
     const items = own.map(({ item }) => item);
-    const text = [...parts, items.join("\n"), ...links].filter((part) => part !== "").join("\n\n");
+    const lists = name === "RaftNode" ? byUse(own) : [items.join("\n")];
+    const text = [...parts, ...lists, ...links].filter((part) => part !== "").join("\n\n");
     done.set(name, { heading, text, items });
   }
   return done;
+}
+
+function byUse(members) {
+  const everyday = EVERYDAY_MEMBERS.map((name) => {
+    const member = members.find((candidate) => candidate.name === name);
+    if (member === undefined) throw new Error(`RaftNode has no member ${name}`);
+    return member;
+  });
+  const advanced = members.filter((member) => !everyday.includes(member));
+  const listOf = (some) => some.map(({ item }) => item).join("\n");
+  return ["### Everyday members", listOf(everyday), "### Advanced members", listOf(advanced)];
 }
 
 function declarationsOf(specifier) {
@@ -122,7 +153,7 @@ function membersOf(symbol, checker) {
       const short = signature.replace(/^readonly |;$/g, "").replace(/^(\w+\?: .*) \| undefined$/, "$1");
       const code = short.includes("`") ? `\`\` ${short} \`\`` : `\`${short}\``;
       const item = `- ${code}${comment && `\\\n${comment}`}`.replace(/\n(?=.)/g, "\n  ");
-      return { name: member.name, item };
+      return { name: member.name, signature, item };
     }),
   );
 }

@@ -4,7 +4,7 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, extname, join, posix, relative } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { API_PAGE, apiSections, nameLinks } from "./api-page.mjs";
+import { API_PAGE, apiSections, libraryNames, nameLinks } from "./api-page.mjs";
 import { commandReference } from "./command-reference.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { exportedNames } from "./exports.mjs";
@@ -153,7 +153,10 @@ async function regenerate(pages) {
     }
   };
   const linked = [...pages].flatMap(([path, text]) => nameLinks(path, text).map(({ name }) => name));
-  const sections = await apiSections(linked);
+  const sections = await apiSections([
+    ...linked,
+    ...[...pages].flatMap(([path, text]) => libraryNames(path, text)),
+  ]);
   update("link on a name", (text, path) => withNameAnchors(path, text, sections));
   const names = () => [...sections.values()].map(({ text }) => text).join("\n\n");
   for (const [name, generate] of Object.entries({ ...TABLES, names })) {
