@@ -269,31 +269,40 @@ function linkExamplePackages(target: NpmProject): void {
   }
 }
 
-/** Compiles and runs the snippets of the README and of the core's guide. */
+/** Compiles and runs the snippets of the README, and of the guides to the core and the store. */
 async function runExamples(target: NpmProject): Promise<void> {
-  const [store = "", embedded = "", http = ""] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
+  const [store = "", embedded = "", http = "", own = ""] = (await freePorts(4)).map(
+    (port) => `127.0.0.1:${port}`,
+  );
   const start = words`start --id 1 --cluster-id readme --data store --listen ${store} --members 1=${store}`;
   const main = join(target.folder, "node_modules/raft-node/dist/cli/main.js");
   const node = new TestProcess(process.execPath, [main, ...start], { cwd: target.folder });
   onTestFinished(() => node.kill());
   await node.says(/listen/);
-  const pages = ["README.md", "docs/library/core.md"]
+  const pages = ["README.md", "docs/library/core.md", "docs/store/getting-started.md"]
     .map((page) => readText(page))
     .join("\n")
     .replaceAll("127.0.0.1:7001", store)
     .replaceAll("127.0.0.1:7101", embedded)
+    .replaceAll("127.0.0.1:7102", own)
     .replaceAll("127.0.0.1:8101", http);
   const blocks = [...pages.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
   // Blocks without imports continue one of these programs.
-  const [server = "", client = "", ...programs] = blocks.filter((code) => /^import /m.test(code));
+  const [ownMachine = "", server = "", client = "", ...programs] = blocks.filter((code) =>
+    /^import /m.test(code),
+  );
   expect(programs.length).toBeGreaterThan(0);
   programs.push('export { ManualClock } from "raft-node/testing";\n', LIBRARY);
   const names = programs.map((_, at) => `program-${at}`);
   for (const [at, name] of names.entries()) target.write(`${name}.ts`, programs[at] ?? "");
   target.write("server.mts", server);
   target.write("client.mts", client);
-  expect(compile(target, "server.mts", "client.mts", ...names.map((name) => `${name}.ts`))).toBe("");
+  target.write("own.mts", ownMachine);
+  expect(compile(target, "own.mts", "server.mts", "client.mts", ...names.map((name) => `${name}.ts`))).toBe(
+    "",
+  );
 
+  expect(stripVTControlCharacters(target.node("own.mjs"))).toBe("[ 'broker-1' ]\n");
   const database = new TestProcess(process.execPath, ["server.mjs"], { cwd: target.folder });
   onTestFinished(() => database.kill());
   await database.says(/epoch/);

@@ -63,6 +63,12 @@ test("the tests in docs/library/ticking.md pass", () => {
   expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);
 });
 
+test("the test in docs/library/runtime.md passes", () => {
+  const folder = newProject();
+  saveFiles("docs/library/runtime.md", folder);
+  expect(runTests(folder)).toMatch(/# pass 1\n# fail 0\n/);
+});
+
 test("the program in docs/library/storage.md reads a node's log with plain lmdb-js", async () => {
   const folder = newProject();
   const [port] = await freePorts(1);
