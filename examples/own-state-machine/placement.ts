@@ -49,7 +49,7 @@ function registerBroker(rows: Rows, { id, address }: RegisterBrokerRequest): Out
 
 function createTopic(rows: Rows, { name, partitions }: CreateTopicRequest): Outcome {
   if (rows.doesExist(`topic/${name}`)) return refusal(Code.AlreadyExists, `the topic ${name} exists`);
-  const ids = Array.from(rows.getRange(ALL_BROKERS), ({ value }) => fromBinary(BrokerSchema, value).id);
+  const ids = Array.from(rows.getKeys(ALL_BROKERS), (key) => Number(key.slice(ALL_BROKERS.start.length)));
   if (ids.length === 0) return refusal(Code.NotFound, "there is no broker yet");
   const brokers: number[] = [];
   while (brokers.length < partitions) brokers.push(...ids.slice(0, partitions - brokers.length));
