@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { after, test } from "node:test";
 import { fromBinary } from "@bufbuild/protobuf";
-import { type TestCluster, type TestNode, testCluster } from "raft-node/testing";
+import { stateMachineContract, type TestCluster, type TestNode, testCluster } from "raft-node/testing";
 import { encodeCommand } from "./commands.js";
 import { OutcomeSchema } from "./gen/placement_pb.js";
 import { MAX_RECEIPTS } from "./receipts.js";
@@ -54,6 +54,18 @@ async function bodyOf(store: Store): Promise<Uint8Array[]> {
   snapshot.release();
   return chunks;
 }
+
+/** They include a retry and a refusal, whose results must not depend on batches, restarts or snapshots either. */
+const COMMANDS = [
+  register("a", 1),
+  register("b", 2),
+  createTopic("c", "orders"),
+  register("a", 1),
+  createTopic("d", "orders"),
+  register("e", 1),
+  createTopic("f", "payments"),
+];
+for (const { name, run } of stateMachineContract((dir) => new Store(dir), COMMANDS)) test(name, run);
 
 test("a retry on the next leader takes effect once, and returns the first result", async (t) => {
   const cluster = await startCluster();
