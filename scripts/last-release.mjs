@@ -21,7 +21,7 @@ import { ensureBuilt } from "./ensure-built.mjs";
 import { REPORT_FLAGS } from "./test-report.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "060f63da18c9013d07736bfb4512dbea6d2f4c59";
+const LAST_RELEASE = "4e814b30ef88ae415f93efac02886e26ef58b3b4";
 
 /** The tests of that commit that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
@@ -32,16 +32,16 @@ const EXAMPLE_TESTS = [
   "test/e2e/package.e2e",
   "test/e2e/placement-example/service.e2e",
   "test/e2e/testing-as-a-user.search",
-  "test/machine/database-recipes",
-  "test/machine/while-held.costly",
+  "test/machine/database/database-recipes.costly",
+  "test/protocol/leases/while-held.costly",
 ];
 /** Maps further tests to their examples. While those are unchanged, this checkout's own tests run the same code. */
 const TESTS_IF_CHANGED = {
   "test/e2e/node-http2.e2e": ["docs/operate/node-http2.md"],
   "test/e2e/other-languages.e2e": ["examples/other-languages"],
   "test/e2e/ready-loop.e2e": ["examples/ready-loop.ts"],
-  "test/server/running/counter.cluster": ["examples/counter.ts"],
-  "test/server/running/log-service.cluster": ["examples/log-service.ts"],
+  "test/server/counter.cluster": ["examples/counter.ts"],
+  "test/server/host/log-service.cluster": ["examples/log-service.ts"],
   "test/store/recipes.cluster": [":(glob)examples/*.ts"],
 };
 /** Parts of the titles that are left out: those tests are slow, or check the package's layout or the wording of reports. */
