@@ -86,6 +86,8 @@ export class Reads {
   /** Increases with each change of leader or membership, which ends any lease. */
   #epoch = 0;
   #forfeited = false;
+  /** The index up to which this leader's log may hold a membership change. */
+  #changeIndex: LogIndex = 0n;
 
   constructor(
     private readonly context: NodeContext,
@@ -171,6 +173,8 @@ export class Reads {
 
   /** Starts or retries a round if needed. Called in every cycle, and therefore at every tick. */
   flush(node: RawNode): void {
+    const { role } = node.raft;
+    if (role.kind === "leader") this.#changeIndex = role.pendingConfIndex;
     if (!this.awaitsConfirmation) return;
     const oldest = this.#rounds[0];
     const nowMs = this.context.clock.nowMs();
@@ -297,6 +301,8 @@ export class Reads {
       ageMs < this.options.leaseMs &&
       epoch === this.#epoch &&
       term === currentTerm &&
+      // Other nodes may apply a change first, and then elect a leader with another quorum.
+      this.#changeIndex <= this.options.appliedIndex() &&
       !this.#forfeited
     );
   }

@@ -50,6 +50,28 @@ async function compactAtStart(play: Play): Promise<void> {
   }
 }
 
+/** The leader of two gives up its vote, and is slow to apply that. The other restarts as the only voter, and elects itself at once. */
+async function leaveOneVoter(play: Play, type: "remove" | "demote"): Promise<void> {
+  const { leader } = play;
+  const [staying, gone] = play.followers;
+  play.callers.ask(leader.node.removeNode(gone.id, { force: true }));
+  await play.pass(2);
+  play.callers.read(leader, { deadlineMs: 500 });
+  await play.group.clock.settle();
+  play.holdMachine(leader);
+  await play.write();
+  play.callers.ask(leader.node.changeMembership([{ type, id: leader.id }], { force: true }));
+  await play.pass(1);
+  play.isolate(leader);
+  play.crash(staying);
+  await play.restart();
+  await play.pass(1);
+  await play.write();
+  play.callers.read(leader, { deadlineMs: 500, lease: true });
+  await play.unblock();
+  play.reconnect();
+}
+
 export const EVENTS: Readonly<Record<string, (play: Play) => Promise<void>>> = {
   "time passes": (play) => play.pass(4),
   "all nodes stall for an election timeout": (play) => play.group.clock.stall(12 * TICK_MS),
@@ -93,6 +115,8 @@ export const EVENTS: Readonly<Record<string, (play: Play) => Promise<void>>> = {
     play.callers.ask(node.removeNode(id, { force: true }));
     await play.pass(20);
   },
+  "the leader of two removes itself, and the other restarts": (play) => leaveOneVoter(play, "remove"),
+  "the leader of two demotes itself, and the other restarts": (play) => leaveOneVoter(play, "demote"),
   "a voter is replaced": async (play) => {
     const [, gone] = play.followers;
     if (!play.group.stations.some(({ id }) => id === 5n)) await play.group.add(5n);

@@ -16,6 +16,17 @@ test.each(Object.entries(FEATURES))("sets up %s", async (name, { begin, isInProg
 const features = Object.entries(FEATURES);
 const events = Object.entries(EVENTS);
 
+// A feature in progress can keep an event from reaching its critical moment.
+test.each(events)("no safety property is violated when only %s", async (_, happen) => {
+  for (const seed of [0, 1, 2]) {
+    const play = await Play.begin(seed);
+    await happen(play);
+    await play.useAll();
+    expect(await play.check(), `seed ${seed}`).toEqual([]);
+    await play.group.stop();
+  }
+});
+
 describe.each(features)("pairs with %s", (one, first) => {
   test("no other feature and no event violates a safety property", async () => {
     const row = features.findIndex(([name]) => name === one);

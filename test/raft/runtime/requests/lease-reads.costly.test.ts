@@ -176,6 +176,25 @@ test("a membership change ends the lease, and the next round starts another", as
   await group.stop();
 });
 
+test("no round grants a lease while a membership change is pending, and the first one afterwards does", async () => {
+  const { group, leader } = await settledGroup({ leaseReads: true });
+  await read(group, leader.node);
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgAppendResponse;
+  const changed = leader.node.addLearner(4n, "node-4:7000");
+  await group.clock.settle();
+  expect(await servedAtOnce(group, leader.node)).toBe(false);
+  await read(group, leader.node);
+  expect(await servedAtOnce(group, leader.node)).toBe(false);
+  group.network.heal();
+  await resultOf(group, changed);
+  await read(group, leader.node);
+  const { readRounds } = leader.node.metrics.counters;
+  await group.propose(leader.id, "x");
+  expect(await servedAtOnce(group, leader.node)).toBe(true);
+  expect(leader.node.metrics.counters.readRounds).toBe(readRounds);
+  await group.stop();
+});
+
 test("maxStalenessMs is served locally if recent enough, and needs a round otherwise", async () => {
   const { group, leader, follower } = await settledGroup();
   await read(group, follower.node);
