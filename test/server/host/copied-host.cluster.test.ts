@@ -44,3 +44,32 @@ test("the command refuses to reach a cluster through a copy of a node, but not t
   await expect.poll(() => command("member", "update", "3", elsewhere)).toMatchObject({ status: 0 });
   await expect.poll(() => groups[0]?.node.membership.addresses.get(3n)).toBe(elsewhere);
 });
+
+test.each(["an endpoint", "a peer"])(
+  "a sole host gets its new address although %s is silent",
+  async (kind) => {
+    const dataDir = temporaryFolder();
+    const [former = "", current = "", silent = ""] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
+    const peers = kind === "a peer" ? [{ id: 2n, address: silent }] : undefined;
+    const start = (address: string) => startHost({ id: 1n, address }, { dataDir, machine, peers });
+    const host = await start(former);
+    const group = await host.createGroup({ id: 1, members: [{ id: 1, address: former }] });
+    await group.commands.add(undefined, PATIENT);
+    await host.close();
+    const moved = await start(current);
+    await expect.poll(() => moved.group(1)?.node.isLeader).toBe(true);
+    const endpoints = kind === "a peer" ? current : `${current},${silent}`;
+    const ran = await runInProcess(
+      "member",
+      "update",
+      "1",
+      current,
+      "-e",
+      endpoints,
+      "--deadline-ms",
+      "60000",
+    );
+    expect(ran.status, ran.notes).toBe(0);
+    expect(moved.group(1)?.node.membership.addresses.get(1n)).toBe(current);
+  },
+);
