@@ -4,6 +4,7 @@ import { existsSync, statSync } from "node:fs";
 import { Command, InvalidArgumentError, Option } from "commander";
 import type * as Backups from "../../admin/backup/backups.js";
 import type { BackupDescription } from "../../admin/backup/backups.js";
+import type { Silence } from "../../admin/backup/cluster/save-groups.js";
 import { MAX_RESTORED_BEFORE, type OnProgress } from "../../admin/backup/state-format.js";
 import { MAX_PARALLEL } from "../../admin/hosts/executor.js";
 import {
@@ -99,7 +100,9 @@ function saveCommand(output: Output): Command {
     const stop = listenForStop();
     try {
       const { saveCluster } = await clusterCommands();
-      await saveCluster(file, options, stop.first, output, () => saveOne(file, options, stop.first, output));
+      await saveCluster(file, options, stop.first, output, (silence) =>
+        saveOne(file, options, stop.first, output, silence),
+      );
     } finally {
       stop.release();
     }
@@ -111,6 +114,7 @@ async function saveOne(
   options: SaveOptions,
   signal: AbortSignal,
   output: Output,
+  silence: Silence | undefined,
 ): Promise<void> {
   const { from: endpoint, overwrite, deadlineMs } = options;
   const saved = await withBackups(({ saveBackup }, onProgress) =>
@@ -120,7 +124,7 @@ async function saveOne(
   );
   output.line(
     options.json === true
-      ? toJsonLine({ file, endpoint: saved.endpoint, ...describe(saved) })
+      ? toJsonLine({ file, endpoint: saved.endpoint, ...describe(saved), ...silence })
       : `${file}: ${summary(saved)}, ${saved.sizeBytes} bytes, from ${saved.endpoint}`,
   );
 }

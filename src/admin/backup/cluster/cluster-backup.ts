@@ -65,16 +65,17 @@ const DEFAULT_PARALLEL = 8;
  * Saves all groups of a cluster into a folder, which exists only once it is complete, verified and on disk. Calling it again
  * within an hour after a failure resumes the backup.
  * @param cluster how to reach the processes. The role `admin` is needed.
+ * @returns the backup, and the nodes that did not respond. Unless `unreachable` is empty, the backup may lack groups.
  * @throws BackupError
  */
 export async function saveClusterBackup(
   cluster: ClusterAccess,
   folder: string,
   options: SaveClusterBackupOptions = {},
-): Promise<ClusterBackup> {
+): Promise<ClusterBackup & Pick<ClusterBackupPlan, "unreachable" | "unreachableEndpoints">> {
   folder = resolve(folder);
-  await withRequest(cluster, folder, options, saveGroups);
-  return describeClusterBackup(folder);
+  const silence = await withRequest(cluster, folder, options, saveGroups);
+  return withShallowJson({ ...(await describeClusterBackup(folder)), ...silence });
 }
 
 /** Returns what `saveClusterBackup` would save, and writes nothing. @throws BackupError */

@@ -11,12 +11,13 @@ import { deletedGroups } from "../../../server/host/directory/entries.js";
 import { delay } from "../../../util/delay.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { systemClock } from "../../../util/system-clock.js";
+import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import { problemOf } from "../../hosts/survey.js";
 import { tunnelsOf } from "../../hosts/tunnels.js";
 import { BackupError, usage } from "../backup-error.js";
 import { DEFAULT_DEADLINE_MS, type SaveBackupOptions, saveBackup } from "../backups.js";
 import { type ClusterAccess, surveyCluster, withConnections } from "./cluster-access.js";
-import { type GroupListing, type GroupSource, openingGroups } from "./save-groups.js";
+import { type GroupListing, type GroupSource, openingGroups, type Silence } from "./save-groups.js";
 
 type SourceOptions = Pick<SaveBackupOptions, "endpoint" | "signal">;
 
@@ -49,16 +50,11 @@ function groupSource(
     tunnels = await tunnelsOf(shared, survey, deadlineMs);
     for (const { id, address } of responding) addresses.set(id, tunnels?.get(id) ?? address);
     const deleted = deletedGroups(survey.directory?.deletions);
-    if (endpoint === undefined) {
-      const unreachable = survey.processes.flatMap(({ id, metrics }) =>
-        metrics === undefined && id !== 0n ? id : [],
-      );
-      return { clusterId, replicas: survey.groups, deleted, unreachable };
-    }
+    if (endpoint === undefined) return { clusterId, replicas: survey.groups, deleted, ...silentIn(survey) };
     const only = responding.find(({ id }) => isSameAddress(addresses.get(id), endpoint));
     if (only === undefined) throw usage(`no node has the address ${endpoint} in its groups`);
     const replicas = survey.groups.filter(({ processId }) => processId === only.id);
-    return { clusterId, replicas, deleted, unreachable: [] };
+    return { clusterId, replicas, deleted, unreachable: [], unreachableEndpoints: [] };
   };
 
   const list = async (): Promise<GroupListing> => {
@@ -103,6 +99,14 @@ function groupSource(
   };
 
   return { list, save, wasDeleted };
+}
+
+export function silentIn({ processes }: HostSurvey): Pick<GroupListing, keyof Silence> {
+  const silent = processes.filter(({ metrics }) => metrics === undefined);
+  return {
+    unreachable: silent.flatMap(({ id }) => (id === 0n ? [] : id)),
+    unreachableEndpoints: silent.flatMap(({ id, address }) => (id === 0n ? address : [])),
+  };
 }
 
 /** A group that has just been created, or has just lost its leader, needs a moment to elect one. */

@@ -25,8 +25,10 @@ export interface GroupListing {
   readonly replicas: readonly GroupReport[];
   /** The groups that were deleted in the whole cluster. */
   readonly deleted: ReadonlySet<GroupId>;
-  /** The processes that did not respond. */
+  /** The known processes that did not respond. */
   readonly unreachable: readonly NodeId[];
+  /** The endpoints that did not respond, and that no known process has. */
+  readonly unreachableEndpoints: readonly string[];
 }
 
 export interface GroupSource {
@@ -43,8 +45,22 @@ export interface ClusterBackupPlan {
   readonly groups: readonly GroupId[];
   /** Those of `groups` that an interrupted attempt has already saved. */
   readonly saved: readonly GroupId[];
-  /** The processes that do not respond. A group that has replicas only there is unknown, and is not saved. */
+  /**
+   * The ids of the nodes that do not respond, with a 0 for each of `unreachableEndpoints`. Unless it is empty, the backup may lack
+   * groups: those that only these nodes have, and those of nodes that only they know.
+   */
   readonly unreachable: readonly NodeId[];
+  /** The endpoints that do not respond, and whose node is unknown. */
+  readonly unreachableEndpoints: readonly string[];
+}
+
+export type Silence = Pick<ClusterBackupPlan, "unreachable" | "unreachableEndpoints">;
+
+/** Returns the nodes that were silent in any of the listings. */
+export function silenceIn(...listings: readonly Pick<GroupListing, keyof Silence>[]): Silence {
+  const ids = new Set(listings.flatMap(({ unreachable }) => unreachable));
+  const endpoints = [...new Set(listings.flatMap(({ unreachableEndpoints }) => unreachableEndpoints))];
+  return { unreachable: [...ids, ...endpoints.map(() => 0n)], unreachableEndpoints: endpoints };
 }
 
 export interface SaveGroupsRequest {
@@ -76,18 +92,20 @@ export async function planSave(request: SaveGroupsRequest): Promise<ClusterBacku
 }
 
 /** @throws BackupError or the source's error. The groups that were saved are kept for the next attempt. */
-export async function saveGroups(request: SaveGroupsRequest): Promise<void> {
+export async function saveGroups(request: SaveGroupsRequest): Promise<Silence> {
   const target = resolve(request.folder);
   try {
-    await withLockOn(BackupDraft.folderOf(target), async () => {
+    return await withLockOn(BackupDraft.folderOf(target), async () => {
       await requireTarget(target, request.overwrite);
       const startedAt = new Date();
       const listing = await request.source.list();
       const found = await BackupDraft.find(target, listing.clusterId);
       request.onPlan(planOf(listing, request, found));
       const draft = found ?? (await BackupDraft.create(target, listing.clusterId, startedAt));
-      await requireNoGroupDropped(target, draft.groups, await fill(draft, listing, request), request);
+      const last = await fill(draft, listing, request);
+      await requireNoGroupDropped(target, draft.groups, last, request);
       await draft.complete();
+      return silenceIn(listing, last);
     });
   } catch (error) {
     if (request.signal?.aborted === true)
@@ -101,9 +119,9 @@ function planOf(
   { except }: SaveGroupsRequest,
   draft: BackupDraft | undefined,
 ): ClusterBackupPlan {
-  const { clusterId, unreachable } = listing;
+  const { clusterId } = listing;
   const groups = sortedIds(groupsIn(listing, except).keys());
-  return { clusterId, groups, saved: groups.filter((id) => draft?.isSaved(id)), unreachable };
+  return { clusterId, groups, saved: groups.filter((id) => draft?.isSaved(id)), ...silenceIn(listing) };
 }
 
 /** The backup that is replaced may be the only copy of a group whose processes are down or lost. */

@@ -129,6 +129,72 @@ test("restored nodes that share no group know each other, at the addresses in `p
   expect(lines.join("\n")).toContain(` 3  ${corrected} `);
 });
 
+/** Saves a backup with the command, and returns its warnings and its JSON. */
+async function savedByCommand(endpoints: readonly string[]): Promise<{ notes: string; json: unknown }> {
+  const file = join(temporaryFolder(), "backup");
+  const flags = ["--json", "--deadline-ms", "20000", "--endpoints", endpoints.join()];
+  const { status, lines, notes } = await runInProcess("snapshot", "save", file, ...flags);
+  expect(status, notes).toBe(0);
+  return { notes, json: JSON.parse(lines.join()) };
+}
+
+test.each([1, 0])(
+  "every caller learns of a silent endpoint that the node of group %i does not know",
+  async (id) => {
+    const processes = await startCluster(2);
+    await Promise.all([create(processes.slice(0, 1), id, ["a"]), create(processes.slice(1), 2, ["b"])]);
+    const endpoints = processes.map(({ at }) => at.address);
+    const aliases = endpoints.map((address) => address.replace("127.0.0.1", "localhost"));
+    expect(await savedByCommand(aliases)).toMatchObject({ notes: "", json: { unreachable: [] } });
+
+    await processes[1]?.host.close();
+    const unreachableEndpoints = endpoints.slice(1);
+    expect(await savedByCommand(endpoints)).toMatchObject({
+      notes: expect.stringContaining(`no response from ${endpoints[1]}:`),
+      json: { unreachable: ["0"], unreachableEndpoints },
+    });
+    const saved = await saveClusterBackup(
+      { endpoints, deadlineMs: 20_000 },
+      join(temporaryFolder(), "backup"),
+    );
+    expect(saved).toMatchObject({ unreachable: [0n], unreachableEndpoints });
+    expect(JSON.parse(JSON.stringify(saved))).toMatchObject({ unreachable: ["0"] });
+  },
+);
+
+test("a backup warns of groups behind a silent node, and saves them once their nodes are listed", async () => {
+  const processes = await startCluster(5);
+  await Promise.all([create(processes.slice(0, 3), 1, ["a"]), create(processes.slice(2), 2, ["b"])]);
+  await processes[2]?.host.close();
+  await expect
+    .poll(() => processes.filter(({ host }) => [1, 2].some((id) => host.group(id)?.node.isLeader)))
+    .toHaveLength(2);
+  const endpoints = processes.map(({ at }) => at.address);
+  expect(await savedByCommand(endpoints.slice(0, 1))).toMatchObject({
+    notes: expect.stringMatching(/no response from node 3: .*nodes that only they know.*--endpoints/),
+    json: { groups: [{ id: "1" }], unreachable: ["3"], unreachableEndpoints: [] },
+  });
+  expect(await savedByCommand(endpoints)).toMatchObject({
+    json: { groups: [{ id: "1" }, { id: "2" }], unreachable: ["3"], unreachableEndpoints: [] },
+  });
+});
+
+test("a backup reports a node that goes silent while it is saved", async () => {
+  const processes = await startCluster(2);
+  const [first, second] = processes;
+  if (first === undefined || second === undefined) throw new Error("there are two");
+  await create([first], 1, ["a"]);
+  const access = { endpoints: processes.map(({ at }) => at.address), deadlineMs: 20_000 };
+  const saved = await withGroupSource(access, {}, (source) => {
+    const save: GroupSource["save"] = (...given) => second.host.close().then(() => source.save(...given));
+    const quiet = { signal: undefined, onPlan: () => {}, onProgress: () => {} };
+    const folder = join(temporaryFolder(), "backup");
+    const request = { folder, overwrite: false, except: new Set<bigint>(), parallel: 1 };
+    return saveGroups({ ...quiet, ...request, source: { ...source, save } });
+  });
+  expect(saved).toEqual({ unreachable: [0n], unreachableEndpoints: [second.at.address] });
+});
+
 test("through a tunnel, the groups of its node are saved, and other commands say what they need", async () => {
   const { dial } = ConnectDialer.prototype;
   const dialled = vi.spyOn(ConnectDialer.prototype, "dial");
