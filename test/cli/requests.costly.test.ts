@@ -22,6 +22,7 @@ import {
 import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
+import { refused } from "../../src/raft/runtime/membership/membership-change.js";
 import { createToken } from "../../src/server/services/access/access-tokens.js";
 import { MAX_VALUE_BYTES } from "../../src/store/kv/kv-limits.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
@@ -398,6 +399,28 @@ test("member init checks the listed members and calls the first, regardless of -
   ]);
   expect(asked.filter(({ method }) => method === "Initialize")).toMatchObject([{ endpoint: "h:5" }]);
 });
+
+test.each([
+  { refusals: 2, options: [], status: ExitStatus.ok },
+  { refusals: 2, options: ["--wait-ms", "0"], status: ExitStatus.failed },
+  { refusals: 20, options: ["--deadline-ms", "1000"], status: ExitStatus.failed },
+])(
+  "member set with $options ends with $status if the leader calls a learner behind $refusals times",
+  async ({ refusals, options, status }) => {
+    const accepting = acceptingNode();
+    const behind = refusingNode(refused("learner 3 has not caught up", { condition: "learnerBehind" }));
+    let attempts = 0;
+    const unary: Transport["unary"] = (method, ...rest) => {
+      if (method.name !== "ChangeMembership") return accepting.unary(method, ...rest);
+      attempts += 1;
+      return (attempts <= refusals ? behind : accepting).unary(method, ...rest);
+    };
+    expect(await run("member set 2 3", { ...accepting, unary }, ...options)).toMatchObject({
+      status,
+      notes: expect.stringMatching(status === ExitStatus.ok ? /^$/ : /learner 3 has not caught up/),
+    });
+  },
+);
 
 test("--group is sent with every group request", async () => {
   const lines = SIMPLEST.filter((line) =>

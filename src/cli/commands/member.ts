@@ -17,7 +17,13 @@ import {
 } from "../arguments.js";
 import { outOfReach } from "../doctor/no-response.js";
 import { CommandError } from "../exit-status.js";
-import { changeMembers, changeProcesses, printMembers, scopeOfNewcomer } from "../groups/change-members.js";
+import {
+  awaitingLearners,
+  changeMembers,
+  changeProcesses,
+  printMembers,
+  scopeOfNewcomer,
+} from "../groups/change-members.js";
 import { dryRunOption, type OperationOptions, waitOption } from "../groups/host-operation.js";
 import { listMembers } from "../groups/list-members.js";
 import { queryOneGroup } from "../groups/query-host.js";
@@ -194,7 +200,7 @@ function addCommandsForAll(command: Command, output: Output): void {
         operation: { type: "set", members: listed, shrink },
         joining: members,
         needsOneGroup: force || learners.length > 0,
-        inGroup: (client) => client.changeMembership(members, { force }),
+        inGroup: (client) => awaitingLearners(options, () => client.changeMembership(members, { force })),
       });
     });
   addOperationOptions(command.command("init"))

@@ -10,6 +10,8 @@ import { factsOfResponse } from "../../protocol/connect-errors.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { adviceOf, type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import type { Condition } from "../../raft/runtime/error-facts.js";
+import { delay } from "../../util/delay.js";
+import { systemClock } from "../../util/system-clock.js";
 import type { ClientOptions } from "../arguments.js";
 import { partlyDone, withClient } from "../client-session.js";
 import { CommandError, ExitStatus, usage } from "../exit-status.js";
@@ -34,6 +36,7 @@ type Joining = Pick<ClusterMember, "id" | "address">;
 
 /** The check of a joining node is optional, and this machine may have no route to its address. */
 const JOINING_DEADLINE_MS = 3_000;
+const RETRY_MS = 200;
 
 /** @throws CommandError unless the change is complete */
 export async function changeMembers(
@@ -103,6 +106,26 @@ async function surveyUnknown(
   return surveys.flatMap((own) =>
     "failures" in own || clusterStateOf(own).clusterId !== clusterId ? [] : own,
   );
+}
+
+/**
+ * Repeats a change while the leader calls a learner behind, for the shorter of --wait-ms and --deadline-ms. A leader that has just
+ * taken over says that of every learner that has not responded to it yet.
+ */
+export async function awaitingLearners<T>(
+  { deadlineMs, waitMs = deadlineMs }: OperationOptions,
+  change: () => Promise<T>,
+): Promise<T> {
+  const untilMs = performance.now() + Math.min(waitMs, deadlineMs);
+  for (;;) {
+    try {
+      return await change();
+    } catch (error) {
+      const isBehind = factsOfResponse(error)?.condition === "learnerBehind";
+      if (!isBehind || performance.now() + RETRY_MS >= untilMs) throw error;
+    }
+    await delay(systemClock, RETRY_MS);
+  }
 }
 
 /** The leader's refusals that end by themselves or once nodes run. */
