@@ -14,6 +14,7 @@ import {
   checkBootstrap,
   checkClusterIds,
   checkDuplicates,
+  checkMissedMoves,
   checkOrigins,
   checkSuspensions,
   checkWildcards,
@@ -71,7 +72,9 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
   // Writes depend only on voters, so `doctor --wait-ms` does not wait for other members.
   const voters = new Set(members.filter(({ learner }) => !learner).map(({ id }) => id));
   const presence = presenceOfMembers(results, members);
-  const hasMajority = isMajorityInPlace(votersOf(membership), presence);
+  const isInPlace = isMajorityInPlace(votersOf(membership), presence);
+  const missedMoves = isInPlace ? checkMissedMoves(responses, membership, presence) : [];
+  const hasMajority = isInPlace && missedMoves.length === 0;
   const replicas = responses.map(({ metrics }) => metrics);
   const stuck = replicas.filter((replica) => replica.stuck !== undefined).map(({ id }) => id);
   const copies = checkCopiedVoter(responses);
@@ -85,6 +88,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...(copies.length > 0
       ? copies
       : checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0)),
+    ...missedMoves,
     ...checkWildcards(members),
     ...checkMembership(responses, members),
     ...(presence.isLeaderHidden ? [] : checkUnlistedVoters(responses, members, hasMajority)),
@@ -172,7 +176,10 @@ function checkReachability(
         problem("reachable", `node ${id}`, says, refusal ?? advice)
       );
     });
-  const addresses = new Set(members.map(({ address }) => address));
+  // Without a majority, a former address may be needed again for its member, so no other node should be started there.
+  const recorded = hasMajority ? [] : responses.flatMap(({ metrics }) => metrics.membership?.members ?? []);
+  const former = recorded.filter(({ id }) => responded.has(id));
+  const addresses = new Set([...members, ...former].map(({ address }) => address));
   const others = silent
     .filter(({ endpoint }) => !addresses.has(endpoint))
     .map((failure) => {

@@ -1,6 +1,6 @@
 // Checks that all nodes belong to one cluster, and that each member is a single process at its registered address.
 
-import type { Member, MetricsResponse } from "../../gen/service_pb.js";
+import type { Member, Membership, MetricsResponse } from "../../gen/service_pb.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
 import { isSameAddress, isWildcardAddress } from "../../util/same-address.js";
@@ -8,7 +8,8 @@ import { occupantOf, usesAddresses } from "./check-joining.js";
 import { byCluster, includeTwins, remedyForClusters } from "./clusters.js";
 import { type Finding, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
-import { type Presence, remedyForMajority } from "./lost-majority.js";
+import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
+import { votersOf } from "./majority.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult } from "./node-result.js";
 
 /** Returns a problem if the nodes belong to several clusters. Other checks are meaningless then, because node ids are per cluster. */
@@ -222,6 +223,32 @@ export function checkAddresses(
           ? remedy("updateAddress", id, found, isSoleVoter(id, members))
           : remedyForMajority(presence)),
     );
+  });
+}
+
+/**
+ * Finds voters that are needed for an election, but look for another voter at its former address. The new one is in the entries that
+ * they lack, so they cannot respond to the node that has these entries.
+ */
+export function checkMissedMoves(
+  responses: readonly NodeResponse[],
+  membership: Membership,
+  presence: Presence,
+): Finding[] {
+  if (responses.some(({ metrics }) => metrics.leaderId !== 0n)) return [];
+  const voters = membership.members.filter(({ id, learner }) => !learner && presence.running.includes(id));
+  const missed = voters.flatMap((outdated) => {
+    const known = responses.find(({ metrics }) => metrics.id === outdated.id)?.metrics.membership?.members;
+    return voters.flatMap((moved) => {
+      const former = known?.find(({ id }) => id === moved.id)?.address ?? moved.address;
+      return moved === outdated || isSameAddress(former, moved.address) ? [] : { outdated, moved, former };
+    });
+  });
+  const running = presence.running.filter((id) => missed.every(({ outdated }) => outdated.id !== id));
+  if (isMajorityInPlace(votersOf(membership), { ...presence, running })) return [];
+  return missed.map(({ outdated, moved: { id, address }, former }) => {
+    const says = `node ${outdated.id} has missed its move, so the two disagree about its address, and elect no leader`;
+    return problem("address", `node ${id}`, says, remedy("missedMove", former, address, outdated.address));
   });
 }
 

@@ -122,6 +122,15 @@ export const MEMBER_REMEDIES = {
       option`run ${run("member", "update", id, address, ...(isSoleVoter ? ["--endpoints", address] : []))}`,
     ],
   },
+  missedMove: {
+    when: "a voter has missed the move of another, and the two elect no leader",
+    see: "operate/troubleshooting.md#a-node-is-stuck",
+    // No step starts a node at another address, so only a person can follow this.
+    options: (former = "OLD-ADDRESS", current = "NEW-ADDRESS", outdated = "HOST:PORT") => [
+      option`start the voters that are down, if you can`,
+      option`otherwise restart the moved node with its folder and its former settings at its old address ${former}, wait until ${run("member", "list", "--endpoints", outdated).text} shows ${current}, and then restart it at that new address`,
+    ],
+  },
   wildcardAddress: {
     when: "a member's address is a wildcard, such as 0.0.0.0",
     see: "operate/members.md#wildcard-addresses",

@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
-import { AddressListSchema } from "../../../src/gen/service_pb.js";
+import { AddressListSchema, Role } from "../../../src/gen/service_pb.js";
 import { at, type Facts, HEALTHY, members, response, silent } from "./responses.js";
 
 describe("the advice fits the cause", () => {
@@ -93,6 +93,56 @@ describe("the advice fits the cause", () => {
       expected,
     );
     expect(findings.map(({ severity }) => severity)).toContain("problem");
+  });
+
+  /** Node 1 has moved, and node 3 has missed that. */
+  const afterMissedMove = (facts: Facts): NodeResult[] => {
+    const moved = [{ id: 1n, address: "new:1", learner: false }, ...members([2n, 3n])];
+    const membership = { members: moved, index: 9n };
+    const addressList = create(AddressListSchema, { addresses: ["new:1", "h:2", "h:3"], advertise: "new:1" });
+    return [
+      at("new:1", response(1n, { membership, addressList, ...facts })),
+      response(3n, { leaderId: 0n }),
+      silent(1n),
+    ];
+  };
+  const leaderless = { role: Role.FOLLOWER, leaderId: 0n };
+
+  test("when a missed move prevents an election, it names the old address, and no step that needs a leader", () => {
+    const findings = checkCluster([...afterMissedMove(leaderless), silent(2n)]);
+    expect(findings.filter(({ check }) => check === "address")).toMatchObject([
+      {
+        severity: "problem",
+        subject: "node 1",
+        says: expect.stringMatching(/node 3 .* disagree about its address/),
+        advice: expect.stringMatching(/old address h:1.*--endpoints h:3` shows new:1/),
+      },
+    ]);
+    const advice = findings.map((finding) => finding.advice).join();
+    expect(advice).not.toMatch(/member (remove|replace|update)|joins as a new member|start a node there/);
+  });
+
+  test.each<[string, Facts, NodeResult]>([
+    ["the moved node leads", {}, silent(2n)],
+    [
+      "the other voters are a majority",
+      leaderless,
+      response(2n, {
+        leaderId: 0n,
+        membership: {
+          members: [{ id: 1n, address: "new:1", learner: false }, ...members([2n, 3n])],
+          index: 9n,
+        },
+      }),
+    ],
+  ])("it moves no node back for one that has missed the move when %s", (_, facts, second) => {
+    const remedies = checkCluster([...afterMissedMove(facts), second]).map(({ remedy }) => remedy?.name);
+    expect(remedies).not.toContain("missedMove");
+  });
+
+  test("when a node lags, it also points to that node's log", () => {
+    const lag = checkCluster([response(1n), response(2n), response(3n, { applied: 5n })]);
+    expect(lag.find(({ check }) => check === "lag")?.advice).toMatch(/read its log.*snapshot/);
   });
 
   test("when a tunnel ends at a moved node, it names the address that the node advertises", () => {
