@@ -1,6 +1,7 @@
 // A revision that does not fit into memory reaches the file in several transactions. If the node stops between them, the
 // part that was written is undone here, and the log applies the command again.
 
+import { binaryString } from "../../../util/rows.js";
 import { encodeRow } from "../tables/buffered-table.js";
 import { type Change, PAGE_CODEC, pageOf } from "../tables/change-pages.js";
 import { RECORD_CODEC, VERSION_CODEC, versionKey } from "../tables/codecs.js";
@@ -43,8 +44,14 @@ async function undoUnfinishedRevision(store: KvStore): Promise<void> {
       rows.push(encodeRow(PAGE_CODEC, { key, value: kept.length > 0 ? pageOf(kept) : undefined }, arena));
     }
     if (rows.length === 0) return;
-    await store.write(rows, state);
+    await store.write(lastOfEachKey(rows), state);
   }
+}
+
+/** lmdb can abort if a transaction frees a large value that it has written. */
+function lastOfEachKey(rows: readonly StoredRow[]): StoredRow[] {
+  const byKey = new Map(rows.map((row) => [`${row.table} ${binaryString(row.key)}`, row]));
+  return [...byKey.values()];
 }
 
 /** A row in "deletions" may stay: it only says that the key has a history. */

@@ -14,6 +14,7 @@ import { encodeDeleteRange, encodeEtcdTxn, encodeTxn } from "../../../../src/sto
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
 import { prefixSpan } from "../../../../src/store/kv/kv-key-range.js";
 import type { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
+import { storedKey } from "../../../../src/store/kv/tables/stored-keys.js";
 import { finish } from "../../../../src/util/work.js";
 import { openFiles } from "../../../support/open-files.js";
 import { propertyRuns } from "../../../support/property.js";
@@ -228,8 +229,15 @@ test("a store opens after a crash in a transaction that has enlarged a value and
     })),
   });
   const copies = await copiesOfEachWrite(machine, [{ index: 1_502n, term: 1n, data: encodeEtcdTxn(txn) }]);
+  const writing = vi.spyOn(KvStore.prototype, "write");
+  onTestFinished(() => writing.mockRestore());
   const { machine: crashed } = await openMachine({ dir: copies[1] ?? "" });
   expect(textOf(crashed, "k10")).toBe("x".repeat(10));
+  // lmdb can abort if a transaction frees a large value that it has written, but too rarely for a test to see that.
+  const counts = writing.mock.calls.map(
+    ([rows]) => rows.filter(({ table, key }) => table === "records" && key === storedKey("k10")).length,
+  );
+  expect(Math.max(...counts)).toBe(1);
 });
 
 test("a snapshot is point-in-time and does not block commands on the disk", async () => {
