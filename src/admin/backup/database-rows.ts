@@ -20,7 +20,9 @@ export interface DatabaseContents {
 export class NoDatabase extends Error {
   override readonly name = "NoDatabase";
 
-  constructor(message = "holds no database: only a state of defineDatabase has rows to export") {
+  constructor(
+    message = "holds no database, or one that has had no command yet: only a state of defineDatabase has rows to export",
+  ) {
     super(message);
   }
 }

@@ -167,6 +167,17 @@ test("an export refuses a damaged backup, another kind of state, an unknown tabl
   expect(readdirSync(".").sort()).toEqual(["backup", "damaged", "truncated"]);
 });
 
+test("an export of a database that has had no command names that cause", async () => {
+  // The leader would send a command of its own to build an index.
+  const { cluster } = await startDatabase({
+    machine: defineDatabase({ tables: { users: table() }, commands: {} }),
+  });
+  expect(await run(`table export users ${cluster}`)).toMatchObject({
+    status: ExitStatus.failed,
+    stderr: expect.stringMatching(/holds no database, or one that has had no command yet/),
+  });
+});
+
 test("the status of a backup with a damaged body has its description, and a warning", async () => {
   const { cluster, importRows } = await startDatabase();
   await importRows(LARGE_ROWS);
