@@ -30,6 +30,10 @@ export interface ClusterBackup {
   readonly startedAt: Date;
   readonly completedAt: Date;
   readonly groups: ReadonlyMap<GroupId, BackupDescription>;
+  /** Only `saveClusterBackup` sets it. See `ClusterBackupPlan.unreachable`: unless it is empty, the backup may lack groups. */
+  readonly unreachable?: readonly NodeId[] | undefined;
+  /** Only `saveClusterBackup` sets it. See `ClusterBackupPlan.unreachableEndpoints`. */
+  readonly unreachableEndpoints?: readonly string[] | undefined;
 }
 
 /** The progress of saving, verifying or restoring a backup of many groups. */
@@ -72,7 +76,7 @@ export async function saveClusterBackup(
   cluster: ClusterAccess,
   folder: string,
   options: SaveClusterBackupOptions = {},
-): Promise<ClusterBackup & Pick<ClusterBackupPlan, "unreachable" | "unreachableEndpoints">> {
+): Promise<ClusterBackup> {
   folder = resolve(folder);
   const silence = await withRequest(cluster, folder, options, saveGroups);
   return withShallowJson({ ...(await describeClusterBackup(folder)), ...silence });
