@@ -40,8 +40,17 @@ await simulate({ machine, onOpen, seeds: 1, steps: 5, workload: ({ node }) => no
 console.log("passed");
 `;
 
-function run(program: string): { readonly stdout: string; readonly stderr: string } {
-  const { stdout, stderr } = spawnSync(process.execPath, ["--input-type=module", "--eval", program], {
+interface Output {
+  readonly stdout: string;
+  readonly stderr: string;
+}
+
+function run(program: string): Output {
+  return node("--input-type=module", "--eval", program);
+}
+
+function node(...args: string[]): Output {
+  const { stdout, stderr } = spawnSync(process.execPath, args, {
     cwd: fileURLToPath(new URL("../..", import.meta.url)),
     env: { ...process.env, NODE_REDIRECT_WARNINGS: undefined },
     encoding: "utf8",
@@ -80,4 +89,29 @@ test("the contracts run in plain Node.js", () => {
   const { stdout, stderr } = run(PROGRAM);
   expect(stderr).toBe("");
   expect(stdout.split("\n").filter((line) => line.startsWith("ok ")).length).toBeGreaterThan(15);
+});
+
+test.each([
+  ["in plain Node.js", []],
+  ["in a separate realm, as under Jest", ["--no-experimental-require-module", "test/support/sandbox.cjs"]],
+])("stateMachineContract finds two transactions %s", (_, flags) => {
+  expect(node(...flags, "test/testing/state-machine/two-transactions.cjs")).toEqual({
+    stdout: expect.stringMatching(/^.*apply must store both in one transaction\n$/),
+    stderr: "",
+  });
+});
+
+test("stateMachineContract ends a case whose machine hangs, and removes its folder", () => {
+  const { stdout } = run(`
+    import { existsSync } from "node:fs";
+    import timers from "node:timers";
+
+    timers.setTimeout = (run, _, ...args) => globalThis.setTimeout(run, 0, ...args);
+    const { stateMachineContract } = await import("raft-node/testing");
+    let folder;
+    const open = (dir) => new Promise(() => (folder = dir));
+    const [{ run }] = stateMachineContract(open, Array(4).fill(new Uint8Array()));
+    await run().catch((error) => console.log(error.message, existsSync(folder)));
+  `);
+  expect(stdout).toMatch(/^a call of the machine hangs.* false\n$/);
 });

@@ -2,177 +2,116 @@
 
 import assert from "node:assert/strict";
 import { mkdtempSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { isDeepStrictEqual, types } from "node:util";
-import type { StateMachine, StateMachineSnapshot } from "../../raft/runtime/ports.js";
-import { drainMicrotasks } from "../time/microtasks.js";
+import { isDeepStrictEqual as equal } from "node:util";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import { isBytes } from "../../util/bytes.js";
+import { collectBody } from "../memory-snapshots.js";
 
 export interface Subject {
+  readonly commands: readonly Buffer[];
   open(dir: string): StateMachine | Promise<StateMachine>;
-  readonly commands: readonly Uint8Array[];
   compare?(machine: StateMachine): unknown;
 }
 
 /** A state at an index, as a snapshot's body and as the data that is compared. */
-export interface State {
-  readonly index: bigint;
-  readonly body: Buffer;
-  readonly view: unknown;
-}
+export type State = Readonly<{ index: bigint; body: Buffer; view: unknown }>;
 
 /** The index after `count` commands. Index 1 is the bootstrap of a group. */
-export function indexAfter(count: number): bigint {
-  return BigInt(count + 1);
-}
+export const indexAfter = (count: number): bigint => BigInt(count + 1);
 
 export class Bench {
+  readonly root: string = mkdtempSync(join(tmpdir(), "raft-node-contract-"));
+  /** The folder of each open machine. */
+  readonly dirs: Map<StateMachine, string> = new Map();
   readonly all: number;
   readonly half: number;
-  /** Whether a snapshot has passed a chunk to its sink after `write` had resolved. */
-  hasLateChunk = false;
-  readonly #dirs = new Map<StateMachine, string>();
 
-  constructor(
-    private readonly subject: Subject,
-    private readonly root: string,
-  ) {
+  constructor(private readonly subject: Subject) {
     this.all = subject.commands.length;
     this.half = Math.floor(this.all / 2);
   }
 
-  folder(): string {
-    return mkdtempSync(join(this.root, "machine-"));
-  }
-
-  async open(dir = this.folder()): Promise<StateMachine> {
+  async open(dir: string = mkdtempSync(join(this.root, "machine-"))): Promise<StateMachine> {
     const machine = await this.subject.open(dir);
-    assert(
-      typeof machine?.close === "function",
-      "open must return a StateMachine. Wrap a MemoryState in MemoryStateMachine",
-    );
-    this.#dirs.set(machine, dir);
+    assert(machine?.close, "open must return a StateMachine: wrap a MemoryState in MemoryStateMachine");
+    this.dirs.set(machine, dir);
     assert(typeof machine.appliedIndex === "bigint", "appliedIndex must be a bigint, such as 0n");
     return machine;
   }
 
-  /** Returns a new machine that has applied the first `count` commands. */
-  async after(count: number, dir = this.folder()): Promise<StateMachine> {
-    const machine = await this.open(dir);
-    assert(
-      machine.appliedIndex === 0n,
-      "a machine in an empty folder must be at index 0n: keep all files in that folder",
-    );
-    await this.advance(machine, indexAfter(0));
+  /** Returns the machine's folder. */
+  async close(machine: StateMachine): Promise<string | undefined> {
+    const dir = this.dirs.get(machine);
+    if (this.dirs.delete(machine)) await machine.close();
+    return dir;
+  }
+
+  /** Returns a new machine that has applied the first `count` commands, and then empty entries up to `index`. */
+  async after(count: number, index: bigint = indexAfter(count)): Promise<StateMachine> {
+    const machine = await this.open();
+    assert(machine.appliedIndex === 0n, "a machine in an empty folder must be at index 0n");
+    await advance(machine, indexAfter(0));
     await this.apply(machine, 0, count);
+    await advance(machine, index);
     return machine;
   }
 
-  async reopen(machine: StateMachine): Promise<StateMachine> {
-    const dir = this.#dirs.get(machine);
-    await this.close(machine);
-    return this.open(dir);
-  }
-
-  async close(machine: StateMachine): Promise<void> {
-    if (this.#dirs.delete(machine)) await machine.close();
-  }
-
-  async closeAll(): Promise<void> {
-    await Promise.allSettled([...this.#dirs.keys()].map((machine) => this.close(machine)));
-  }
-
-  async advance(machine: StateMachine, index: bigint): Promise<void> {
-    await machine.apply([], index);
-    assert(
-      machine.appliedIndex === index,
-      "apply must set appliedIndex to its second argument, also without commands",
-    );
-  }
-
   /** Applies the commands from `start` up to, but not including, `end` in one call, unless that returns early. */
-  async apply(
-    machine: StateMachine,
-    start: number,
-    end: number,
-    maxResultBytes = 2 ** 20,
-  ): Promise<Buffer[]> {
-    if (start === end) return [];
+  async apply(machine: StateMachine, start: number, end: number, maxBytes = 2 ** 20): Promise<Buffer[]> {
+    if (start >= end) return [];
     const originals = this.subject.commands.slice(start, end);
-    const batch = originals.map((data, at) => ({
-      index: indexAfter(start + at + 1),
-      term: 2n,
-      data: Buffer.from(data),
-    }));
-    const copies = batch.map(({ data }) => data);
-    const results = await machine.apply(batch, indexAfter(end), maxResultBytes);
-    assert(
-      isDeepStrictEqual(copies, originals),
-      "apply has modified a command's data, which the log shares: copy it first",
-    );
-    assert(
-      Array.isArray(results) && results.every(types.isUint8Array),
-      "apply must return an array of Uint8Arrays",
-    );
+    const copies = originals.map((data) => Buffer.from(data));
+    const batch = copies.map((data, at) => ({ index: indexAfter(start + at + 1), term: 2n, data }));
+    const results = await machine.apply(batch, indexAfter(end), maxBytes);
+    assert(equal(copies, originals), "apply has modified a command's data, which the log shares: copy it");
+    assert(Array.isArray(results) && results.every(isBytes), "apply must return an array of Uint8Arrays");
     const reached = start + results.length;
-    assert(
-      reached > start && reached <= end && machine.appliedIndex === indexAfter(reached),
-      `apply must return one result for each command and advance to the last, but got ${end - start} commands up to index ` +
-        `${indexAfter(end)}, returned ${results.length} results and is at index ${machine.appliedIndex}`,
-    );
-    return [
-      ...results.map((result) => Buffer.from(result)),
-      ...(await this.apply(machine, reached, end, maxResultBytes)),
-    ];
-  }
-
-  async restore(machine: StateMachine, { index, body }: State, chunks = chunksOf(body)): Promise<void> {
-    await machine.restore(index, chunks);
-    const { done } = await chunks.next();
-    assert(done, "restore has returned before the end of the body: read all of its chunks");
-    assert(machine.appliedIndex === index, "restore must set appliedIndex to its first argument");
-  }
-
-  /** Writes a snapshot and releases it. */
-  async bodyOf(snapshot: StateMachineSnapshot): Promise<Buffer> {
-    const chunks: Buffer[] = [];
-    let hasResolved = false;
-    try {
-      await snapshot.write(async (chunk) => {
-        this.hasLateChunk ||= hasResolved;
-        chunks.push(Buffer.from(chunk));
-        await drainMicrotasks();
-      });
-      hasResolved = true;
-      await drainMicrotasks();
-      return Buffer.concat(chunks);
-    } finally {
-      snapshot.release();
-    }
+    const isExact = reached > start && reached <= end && machine.appliedIndex === indexAfter(reached);
+    assert(isExact, "apply must return one result for each command, and set appliedIndex to the last");
+    const kept = results.map((result) => Buffer.from(result));
+    return [...kept, ...(await this.apply(machine, reached, end, maxBytes))];
   }
 
   async stateOf(machine: StateMachine): Promise<State> {
     const snapshot = await machine.snapshot();
-    const index = snapshot.appliedIndex;
-    const body = await this.bodyOf(snapshot);
-    assert(
-      index === machine.appliedIndex,
-      "a snapshot's appliedIndex must be that of the machine, as a bigint",
-    );
+    const body = await collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
+    const index = machine.appliedIndex;
+    assert(snapshot.appliedIndex === index, "a snapshot must have its machine's appliedIndex, as a bigint");
     const { compare } = this.subject;
     return { index, body, view: compare === undefined ? body : structuredClone(await compare(machine)) };
   }
 
-  async has(machine: StateMachine, ...candidates: readonly (State | undefined)[]): Promise<boolean> {
-    const { view } = await this.stateOf(machine);
-    return candidates.some(
-      (state) => state?.index === machine.appliedIndex && isDeepStrictEqual(view, state.view),
-    );
+  async has(machine: StateMachine, ...candidates: readonly State[]): Promise<boolean> {
+    const { index, view } = await this.stateOf(machine);
+    return candidates.some((state) => state.index === index && equal(state.view, view));
   }
 }
 
-/** Cuts a body at other places than those at which it was written. */
-export async function* chunksOf(body: Buffer, count = 7): AsyncGenerator<Buffer> {
-  const size = Math.ceil(body.length / count);
-  for (let start = 0; start < body.length; start += size)
-    yield Buffer.from(body.subarray(start, start + size));
+export async function advance(machine: StateMachine, index: bigint): Promise<void> {
+  if (machine.appliedIndex < index) await machine.apply([], index);
+  assert(machine.appliedIndex >= index, "apply must advance to its second argument, also without commands");
+}
+
+/** Cuts the body at other places than those at which it was written. */
+export async function restore(machine: StateMachine, { index, body }: State, chunkCount = 7): Promise<void> {
+  const size = Math.ceil(body.length / chunkCount);
+  let read = 0;
+  async function* chunks(): AsyncGenerator<Buffer> {
+    while (read < body.length) {
+      read += size;
+      yield Buffer.from(body.subarray(read - size, read));
+    }
+  }
+  await machine.restore(index, chunks());
+  assert(read >= body.length, "restore has returned before the end of the body: read all of its chunks");
+  assert(machine.appliedIndex === index, "restore must set appliedIndex to its first argument");
+}
+
+/** Returns a handler that explains an exception of the machine. A failed assertion has its own explanation. */
+export function blame(advice: string): (cause: unknown) => never {
+  return (cause) => {
+    throw cause instanceof assert.AssertionError ? cause : new Error(`${advice} (${cause})`, { cause });
+  };
 }

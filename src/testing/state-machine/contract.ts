@@ -1,86 +1,55 @@
 // Tests that every StateMachine must pass. This file makes a case of each rule, and reports the first cause of a failure.
 
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { types } from "node:util";
+import { rmSync } from "node:fs";
 import type { StateMachine } from "../../raft/runtime/ports.js";
+import { isBytes } from "../../util/bytes.js";
+import { SerialQueue } from "../../util/serial-queue.js";
 import type { ContractCase } from "../contract-case.js";
-import { Bench, type Subject } from "./bench.js";
+import { Bench } from "./bench.js";
 import { CRASH_RULES } from "./crash-rules.js";
-import { settlesWithin, sleep } from "./real-time.js";
-import { RULES, type Rule } from "./rules.js";
+import { settlesWithin } from "./real-time.js";
+import { RULES } from "./rules.js";
 
 const DEADLINE_MS = 120_000;
 const CLOSE_MS = 10_000;
-const LATE_CHUNK_MS = 250;
-
+const ALL_RULES = Object.entries({ ...RULES, ...CRASH_RULES });
 /** Cases run one at a time, because a thread has one debugger. */
-let previousCase: Promise<unknown> = Promise.resolve();
+const queue = new SerialQueue();
 
 /**
- * Returns the test cases for a `StateMachine`. They also copy its folder in the middle of `apply` and `restore`, and open the copies
- * as after `kill -9`.
- *
+ * Returns the test cases for a `StateMachine`. They also open copies of its folder from the middle of a call, as after `kill -9`.
  * @param open opens the machine whose files are in `dir`, which is empty for a new one. Several machines are open at once.
- * @param commands at least four commands, of every kind. Each half of them must change the state.
- * @param compare returns the data on which replicas must agree. Default: the bytes of a snapshot, so pass it if equal states can give
- *   different bytes.
- * @throws TypeError if an argument is invalid
+ * @param commands at least four commands. Each half of them must change the state.
+ * @param compare returns the data on which replicas must agree. Default: the bytes of a snapshot.
  */
 export function stateMachineContract<M extends StateMachine>(
   open: (dir: string) => M | Promise<M>,
   commands: readonly Uint8Array[],
   compare?: (machine: M) => unknown,
 ): readonly ContractCase[] {
-  if (typeof open !== "function")
-    throw new TypeError("open must be a function, as in `(dir) => new Store(dir)`");
-  if (!Array.isArray(commands) || commands.length < 4 || !commands.every(types.isUint8Array))
+  if (typeof open !== "function") throw new TypeError("open must be a function that opens a machine");
+  if (!Array.isArray(commands) || commands.length < 4 || !commands.every(isBytes))
     throw new TypeError("commands must be an array of at least four Uint8Arrays");
   if (compare !== undefined && typeof compare !== "function")
-    throw new TypeError("compare must be a function that returns a machine's data");
-  const subject: Subject = {
-    open,
-    ...(compare && { compare }),
-    commands: commands.map((data) => Buffer.from(data)),
-  };
-  const rules = Object.entries({ ...RULES, ...CRASH_RULES });
-  return rules.map(([name, rule], at) => ({
-    name,
-    run: (): Promise<void> => {
-      const earlier = rules.slice(0, at).map((entry) => entry[1]);
-      const result = previousCase.then(() => runCase(subject, rule, earlier));
-      previousCase = Promise.allSettled([result]);
-      return result;
-    },
-  }));
+    throw new TypeError("compare must be a function");
+  const subject = { open, commands: commands.map((data) => Buffer.from(data)), ...(compare && { compare }) };
+  return ALL_RULES.map(([name, rule], at) => {
+    const check = (bench: Bench): Promise<void> =>
+      rule(bench).catch(async (failure: unknown) => {
+        // One mistake breaks many rules, and only the first of them names it.
+        for (const [, earlier] of ALL_RULES.slice(0, at)) await earlier(bench);
+        throw failure;
+      });
+    return { name, run: () => queue.add(() => runCase(new Bench(subject), check)) };
+  });
 }
 
-async function runCase(subject: Subject, rule: Rule, earlier: readonly Rule[]): Promise<void> {
-  const root = mkdtempSync(join(tmpdir(), "raft-node-contract-"));
-  const bench = new Bench(subject, root);
-  try {
-    const checked = rule(bench).catch(async (failure: unknown) => {
-      // One mistake breaks many rules, and only the first of them names it.
-      for (const check of earlier) await check(bench);
-      throw failure;
-    });
-    const hasEnded = await settlesWithin(DEADLINE_MS, checked);
-    assert(
-      hasEnded,
-      `the case has not ended in ${DEADLINE_MS / 1_000} s: a call of the machine hangs, or there are too many commands`,
-    );
-    await checked.catch(async (failure: unknown) => {
-      await sleep(LATE_CHUNK_MS);
-      if (!bench.hasLateChunk) throw failure;
-    });
-    assert(
-      !bench.hasLateChunk,
-      "a snapshot's write has resolved before its last chunk: await all of its work, and do not use forEach",
-    );
-  } finally {
-    await settlesWithin(CLOSE_MS, bench.closeAll());
-    rmSync(root, { recursive: true, force: true, maxRetries: 3 });
-  }
+async function runCase(bench: Bench, check: (bench: Bench) => Promise<void>): Promise<void> {
+  const checked = check(bench);
+  const hasEnded = await settlesWithin(DEADLINE_MS, checked);
+  await settlesWithin(CLOSE_MS, Promise.allSettled([...bench.dirs.keys()].map((open) => bench.close(open))));
+  rmSync(bench.root, { recursive: true, force: true });
+  assert(hasEnded, `a call of the machine hangs, or the commands take more than ${DEADLINE_MS / 1_000} s`);
+  await checked;
 }

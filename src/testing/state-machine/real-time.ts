@@ -1,4 +1,4 @@
-// Waits in real time. A test runner's fake timers replace only the globals, or replace these functions after they were read.
+// Waits in real time, which the fake timers of a test runner must not stop.
 
 import timers from "node:timers";
 
@@ -8,13 +8,8 @@ const { setTimeout, clearTimeout } = timers;
 export function settlesWithin(ms: number, work: Promise<unknown>): Promise<boolean> {
   return new Promise((resolve) => {
     const timer = setTimeout(resolve, ms, false);
-    void Promise.allSettled([work]).then(() => {
-      clearTimeout(timer);
-      resolve(true);
-    });
+    void Promise.allSettled([work])
+      .then(() => resolve(true))
+      .finally(() => clearTimeout(timer));
   });
-}
-
-export function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }

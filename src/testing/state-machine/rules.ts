@@ -1,96 +1,73 @@
-// The rules of a state machine that hold without a crash. Each one names the cause of a failure on the assumption that those before
-// it hold.
+// The rules of a state machine that hold without a crash. The messages of each rule assume that the rules before it hold.
 
 import assert from "node:assert/strict";
-import { isDeepStrictEqual } from "node:util";
-import { messageOf } from "../../util/thrown.js";
-import { type Bench, chunksOf, indexAfter, type State } from "./bench.js";
+import { isDeepStrictEqual as equal } from "node:util";
+import { collectBody } from "../memory-snapshots.js";
+import { drainMicrotasks } from "../time/microtasks.js";
+import { advance, type Bench, blame, indexAfter, restore, type State } from "./bench.js";
 import { settlesWithin } from "./real-time.js";
 
-export type Rule = (bench: Bench) => Promise<void>;
+export type Rules = Readonly<Record<string, (bench: Bench) => Promise<void>>>;
 
 const COMPARE = "If equal states can give different snapshots, pass `compare`";
+const LATE_CHUNK_MS = 200;
 /** A machine may pin its state by letting other calls wait for `release`, so a snapshot waits only this long for them. */
-const BLOCKED_MS = 1_000;
+const BLOCKED_MS = 2_000;
 
-export const RULES: Readonly<Record<string, Rule>> = {
+export const RULES: Rules = {
+  async "a snapshot's write resolves after its last chunk"(bench) {
+    const snapshot = await (await bench.after(bench.all)).snapshot();
+    let onChunk = (): void => {};
+    await snapshot.write(() => {
+      onChunk();
+      return drainMicrotasks();
+    });
+    const isLate = await settlesWithin(LATE_CHUNK_MS, new Promise<void>((resolve) => (onChunk = resolve)));
+    snapshot.release();
+    assert(!isLate, "a snapshot's write has resolved before its last chunk: await all of its work");
+  },
+
   async "the same commands give the same results and state, in any batches"(bench) {
-    const { results, states } = await history(bench);
-    const [blank, half, whole] = [0, bench.half, bench.all].map((count) => states[count]?.view);
-    const changes = !isDeepStrictEqual(blank, half) && !isDeepStrictEqual(half, whole);
-    assert(
-      changes,
-      "each half of the commands must change what a snapshot, or else `compare`, shows of the state",
-    );
+    const { results, views } = await history(bench);
+    const changes = !equal(views[0], views[bench.half]) && !equal(views[bench.half], views.at(-1));
+    assert(changes, "each half of the commands must change what a snapshot, or else `compare`, shows");
     const again = await history(bench);
-    assert(
-      isDeepStrictEqual(again.results, results),
-      "apply is not deterministic: the same commands gave other results",
-    );
-    const isSame = again.states.every(({ view }, count) => isDeepStrictEqual(view, states[count]?.view));
-    assert(isSame, `apply is not deterministic: the same commands gave another state. ${COMPARE}`);
-    for (const maxResultBytes of [undefined, 1]) {
-      const machine = await bench.after(0);
-      const batched = await bench.apply(machine, 0, bench.all, maxResultBytes);
-      assert(isDeepStrictEqual(batched, results), "one batch gives other results than single commands");
-      assert(
-        await bench.has(machine, states.at(-1)),
-        `one batch gives another state than single commands. ${COMPARE}`,
-      );
-    }
+    assert(equal(again.results, results), "apply is not deterministic: its results vary");
+    assert(equal(again.views, views), `apply is not deterministic: its state varies. ${COMPARE}`);
+    const machine = await bench.after(0);
+    const batched = [await bench.apply(machine, 0, bench.all, 1), (await bench.stateOf(machine)).view];
+    assert(equal(batched, [results, views.at(-1)]), "a batch has another effect than single commands");
   },
 
   async "the state and its index survive close"(bench) {
-    let machine = await bench.after(bench.all);
+    const machine = await bench.after(bench.all, indexAfter(bench.all + 1));
     if (machine.inMemory === true) return;
-    for (const index of [indexAfter(bench.all), indexAfter(bench.all + 1)]) {
-      if (index > machine.appliedIndex) await bench.advance(machine, index);
-      const state = await bench.stateOf(machine);
-      machine = await bench.reopen(machine);
-      assert(
-        machine.appliedIndex > 0n,
-        "the machine is at index 0 after close: store its index, or set inMemory if it has no files",
-      );
-      assert(machine.appliedIndex === index, "apply must store its second argument, also without commands");
-      assert(
-        await bench.has(machine, state),
-        `the index has survived close, but the state has not. ${COMPARE}`,
-      );
-    }
+    assert(machine.durableIndex >= 0, "durableIndex is missing. A machine without files must set inMemory");
+    // An index without a command need not be stored as long as the log keeps it.
+    const stored = Math.max(Number(machine.durableIndex), Number(indexAfter(bench.all)));
+    const state = await bench.stateOf(machine);
+    const reopened = await bench.open(await bench.close(machine));
+    assert(reopened.appliedIndex > 0n, "no index was stored. A machine without files must set inMemory");
+    assert(reopened.appliedIndex >= stored, "apply or close must store the index, also without commands");
+    await advance(reopened, state.index);
+    assert(await bench.has(reopened, state), `the index was stored, but not the state. ${COMPARE}`);
   },
 
   async "restore rebuilds the state from a snapshot, in any chunks"(bench) {
-    const source = await bench.after(bench.half);
-    const state = await bench.stateOf(source);
-    const restored = await bench.open();
-    await bench.restore(restored, state, chunksOf(state.body, 1));
-    const loses = "a part of the state is missing from the snapshot, or restore drops it";
-    assert(await bench.has(restored, state), `${loses}. ${COMPARE}`);
-    const expected = await bench.apply(source, bench.half, bench.all);
-    assert(
-      isDeepStrictEqual(await bench.apply(restored, bench.half, bench.all), expected),
-      `later results differ: ${loses}`,
-    );
-
-    const advice =
-      "restore fails if the body has several chunks: read them all, and frame the records, because a chunk can end anywhere";
-    await expectRestored(bench, state, chunksOf(state.body), advice);
-    if ((restored.reuseRestoreBuffer ?? restored.restoreKeepsNoChunks) !== true) return;
-    await expectRestored(
-      bench,
-      state,
-      overwritten(chunksOf(state.body)),
-      "restore keeps a chunk, although reuseRestoreBuffer is set",
-    );
+    const state = await bench.stateOf(await bench.after(bench.all));
+    const loss = `data is missing from the snapshot, or restore drops it. ${COMPARE}`;
+    await expectRestored(bench, state, loss, 1);
+    await expectRestored(bench, state, "restore must read all chunks, and a chunk can end within a record");
   },
 
   async "restore replaces the old state, and stores its index"(bench) {
-    const state = await otherState(bench, indexAfter(bench.all + 1));
+    // The snapshot lacks half of the commands, as if later ones had undone them.
+    const state = await bench.stateOf(await bench.after(bench.half, indexAfter(bench.all + 1)));
     const machine = await bench.after(bench.all);
-    await bench.restore(machine, state);
+    await restore(machine, state).catch(blame("restore fails if there is an old state: delete all of it"));
     assert(await bench.has(machine, state), "restore keeps a part of the old state: delete all of it");
     if (machine.inMemory === true) return;
-    const reopened = await bench.reopen(machine);
+    const reopened = await bench.open(await bench.close(machine));
     assert(reopened.appliedIndex === state.index, "restore has not stored its index");
     assert(await bench.has(reopened, state), "restore has stored its index, but not the state");
   },
@@ -98,62 +75,34 @@ export const RULES: Readonly<Record<string, Rule>> = {
   async "a snapshot keeps its state while apply and restore run"(bench) {
     const later = await bench.stateOf(await bench.after(bench.all));
     for (const call of ["apply", "restore"]) {
+      const advice = `snapshot() must pin the state before it returns, because ${call} runs until release()`;
       const machine = await bench.after(bench.half);
-      const state = await bench.stateOf(machine);
-      const snapshot = await machine.snapshot();
-      const changing =
-        call === "apply" ? bench.apply(machine, bench.half, bench.all) : bench.restore(machine, later);
-      await settlesWithin(BLOCKED_MS, changing);
-      const advice = `snapshot() must pin the state before it returns, so that ${call} can run until release()`;
-      const [body] = await Promise.all([bench.bodyOf(snapshot), changing]).catch(blame(advice));
-      assert(snapshot.appliedIndex === state.index, `${advice}: its appliedIndex has changed`);
-      await expectRestored(bench, { ...state, body }, chunksOf(body), advice);
+      const [state, snapshot] = [await bench.stateOf(machine), await machine.snapshot()];
+      const change = call === "apply" ? bench.apply(machine, bench.half, bench.all) : restore(machine, later);
+      await settlesWithin(BLOCKED_MS, change);
+      const written = collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
+      // A restore may end the snapshots of the old state with an error, and the node then discards them.
+      const kept = call === "apply" ? written : written.catch(() => undefined);
+      const [body] = await Promise.all([kept, change]).catch(blame(advice));
+      if (body !== undefined) await expectRestored(bench, { ...state, body }, advice);
     }
   },
 };
 
-/** Applies the commands one by one, and returns their results, the state before them and that after each. */
-export async function history(bench: Bench): Promise<{ results: Buffer[]; states: State[] }> {
+/** Applies the commands one by one, and returns their results, and the views before the first and after each. */
+export async function history(bench: Bench): Promise<{ results: Buffer[]; views: unknown[] }> {
   const machine = await bench.after(0);
   const results: Buffer[] = [];
-  const states = [await bench.stateOf(machine)];
+  const views = [(await bench.stateOf(machine)).view];
   for (let count = 0; count < bench.all; count += 1) {
     results.push(...(await bench.apply(machine, count, count + 1)));
-    states.push(await bench.stateOf(machine));
+    views.push((await bench.stateOf(machine)).view);
   }
-  return { results, states };
+  return { results, views };
 }
 
-/** Returns a state at `index` that lacks half of the commands, as if later ones had undone them. */
-export async function otherState(bench: Bench, index: bigint): Promise<State> {
-  const machine = await bench.after(bench.half);
-  await bench.advance(machine, index);
-  return bench.stateOf(machine);
-}
-
-/** Returns a handler that explains an exception of the machine. A failed assertion has its own explanation. */
-export function blame(advice: string): (cause: unknown) => never {
-  return (cause) => {
-    throw cause instanceof assert.AssertionError
-      ? cause
-      : new Error(`${advice} (${messageOf(cause)})`, { cause });
-  };
-}
-
-async function expectRestored(
-  bench: Bench,
-  state: State,
-  chunks: AsyncGenerator<Buffer>,
-  advice: string,
-): Promise<void> {
+async function expectRestored(bench: Bench, state: State, advice: string, chunks?: number): Promise<void> {
   const machine = await bench.open();
-  await bench.restore(machine, state, chunks).catch(blame(advice));
-  assert(await bench.has(machine, state).catch(blame(advice)), advice);
-}
-
-async function* overwritten(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
-  for await (const chunk of chunks) {
-    yield chunk;
-    chunk.fill(0);
-  }
+  await restore(machine, state, chunks).catch(blame(advice));
+  assert(await bench.has(machine, state), advice);
 }

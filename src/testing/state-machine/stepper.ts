@@ -1,56 +1,29 @@
 // Runs a call statement by statement with the debugger of V8. A synchronous call can commit twice within microseconds, so a thread
 // that watched its files would see the state between those commits only by chance.
 
-import type { Session } from "node:inspector";
+/** A step takes about a millisecond. */
+const MAX_STEPS = 3_000;
 
-/** A step takes about a millisecond. No further call is stepped after the first limit, and a call runs freely after the second. */
-const ENOUGH_STEPS = 1_000;
-const MAX_STEPS = 5_000;
-
-export class Stepper {
+/** @param onStep runs between the statements outside of `node_modules`, and must not throw */
+export async function stepThrough(call: () => Promise<unknown>, onStep: () => void): Promise<void> {
   // A static import would fail in a build of Node.js that has no inspector.
-  readonly #session: Session = new (process.getBuiltinModule("node:inspector").Session)();
-  readonly #builtinScripts = new Set<string>();
-  #steps = 0;
-  #isStepping = false;
-
-  /** @param onStep runs between the statements outside of `node_modules`, and must not throw */
-  constructor(onStep: () => void) {
-    this.#session.connect();
-    this.#session.on("Debugger.scriptParsed", ({ params }) => {
-      if (params.url.startsWith("node:")) this.#builtinScripts.add(params.scriptId);
-    });
-    this.#session.on("Debugger.paused", ({ params }) => {
-      if (!this.#isStepping || ++this.#steps > MAX_STEPS) return this.#session.post("Debugger.resume");
-      onStep();
-      // V8 does not apply the patterns of `run` to the modules in the startup snapshot of Node.js.
-      const isBuiltin = params.callFrames.map(({ location }) => this.#builtinScripts.has(location.scriptId));
-      this.#session.post(
-        isBuiltin[0] && isBuiltin.includes(false) ? "Debugger.stepOut" : "Debugger.stepInto",
-      );
-    });
-    this.#session.post("Debugger.enable");
-  }
-
-  async run<T>(call: () => T | Promise<T>): Promise<T> {
-    if (this.#steps >= ENOUGH_STEPS) return call();
-    // V8 drops a request to pause in a script that it skips, so the patterns are set only once it has paused.
-    this.#skip([]);
-    this.#session.prependOnceListener("Debugger.paused", () => this.#skip(["node_modules", "^node:"]));
-    this.#isStepping = true;
-    this.#session.post("Debugger.pause");
-    try {
-      return await call();
-    } finally {
-      this.#isStepping = false;
-    }
-  }
-
-  close(): void {
-    this.#session.disconnect();
-  }
-
-  #skip(patterns: string[]): void {
-    this.#session.post("Debugger.setBlackboxPatterns", { patterns });
-  }
+  const session = new (process.getBuiltinModule("node:inspector").Session)();
+  const builtins = new Set<string>();
+  let steps = 0;
+  session.on("Debugger.scriptParsed", ({ params }) => {
+    if (params.url.startsWith("node:")) builtins.add(params.scriptId);
+  });
+  session.on("Debugger.paused", ({ params }) => {
+    // V8 drops a request to pause in a script that it skips, so it gets the patterns only once it has paused.
+    if (steps === 0) session.post("Debugger.setBlackboxPatterns", { patterns: ["node_modules", "^node:"] });
+    onStep();
+    if (++steps >= MAX_STEPS) return session.post("Debugger.resume");
+    // It cannot skip the modules in the startup snapshot of Node.js, so a step into one is followed by a step out of it.
+    const isBuiltin = params.callFrames.map(({ location }) => builtins.has(location.scriptId));
+    session.post(isBuiltin[0] && isBuiltin.includes(false) ? "Debugger.stepOut" : "Debugger.stepInto");
+  });
+  session.connect();
+  session.post("Debugger.enable");
+  session.post("Debugger.pause");
+  await call().finally(() => session.disconnect());
 }

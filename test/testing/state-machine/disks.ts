@@ -1,0 +1,82 @@
+// Ways to keep rows in a folder, behind one interface, so that one machine can run on each of them.
+
+import { existsSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { open } from "lmdb";
+
+export type Rows = Map<string, string>;
+
+export interface Disk {
+  rows(): Rows;
+  /** Stores the changes in one transaction. An undefined value deletes its row. */
+  commit(changes: ReadonlyMap<string, string | undefined>): void | Promise<void>;
+  close(): void | Promise<void>;
+}
+
+/** Never flushes, so two commits are only microseconds apart. */
+export function jsonFile(dir: string): Disk {
+  const file = join(dir, "rows.json");
+  const rows = (): Rows => new Map(existsSync(file) ? JSON.parse(readFileSync(file, "utf8")) : []);
+  return {
+    rows,
+    commit(changes) {
+      const next = [...new Map([...rows(), ...changes])].filter(([, value]) => value !== undefined);
+      writeFileSync(`${file}.new`, JSON.stringify(next));
+      renameSync(`${file}.new`, file);
+    },
+    close() {},
+  };
+}
+
+export function lmdb(transaction: "transactionSync" | "childTransaction"): (dir: string) => Disk {
+  return (dir) => {
+    const db = open<string, string>({ path: join(dir, "rows.mdb") });
+    return {
+      rows: () => new Map(db.getRange().map(({ key, value }) => [key, value] as const)),
+      commit: (changes) =>
+        db[transaction](() => {
+          for (const [key, value] of changes) {
+            if (value === undefined) db.removeSync(key);
+            else db.putSync(key, value);
+          }
+        }),
+      close: () => db.close(),
+    };
+  };
+}
+
+/** The part of `node:sqlite` that is used here. The types of Node.js 20 lack the module. */
+interface Sqlite {
+  readonly DatabaseSync: new (
+    path: string,
+  ) => {
+    exec(sql: string): void;
+    prepare(sql: string): { run(...values: string[]): void; all(): { key: string; value: string }[] };
+    close(): void;
+  };
+}
+
+const SQLITE = process.getBuiltinModule("node:sqlite") as Sqlite | undefined;
+export const HAS_SQLITE: boolean = SQLITE !== undefined;
+
+export function sqlite(journal: "DELETE" | "WAL"): (dir: string) => Disk {
+  return (dir) => {
+    if (SQLITE === undefined) throw new Error("this Node.js has no node:sqlite");
+    const db = new SQLITE.DatabaseSync(join(dir, "rows.db"));
+    db.exec(`PRAGMA journal_mode = ${journal}; PRAGMA synchronous = OFF`);
+    db.exec("CREATE TABLE IF NOT EXISTS rows (key TEXT PRIMARY KEY, value TEXT)");
+    const all = db.prepare("SELECT key, value FROM rows");
+    return {
+      rows: () => new Map(all.all().map(({ key, value }) => [key, value])),
+      commit(changes) {
+        db.exec("BEGIN");
+        for (const [key, value] of changes) {
+          if (value === undefined) db.prepare("DELETE FROM rows WHERE key = ?").run(key);
+          else db.prepare("REPLACE INTO rows VALUES (?, ?)").run(key, value);
+        }
+        db.exec("COMMIT");
+      },
+      close: () => db.close(),
+    };
+  };
+}

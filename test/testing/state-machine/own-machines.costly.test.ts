@@ -1,0 +1,56 @@
+// The state machines of this package pass the contract that users' machines must pass.
+
+import { test } from "vitest";
+import { z } from "zod";
+import {
+  defineDatabase,
+  defineDurableMachine,
+  defineMachine,
+  type Machine,
+  openMachine,
+  type Table,
+  table,
+} from "../../../src/machine/index.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
+import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
+import { stateMachineContract } from "../../../src/testing.js";
+import { standalone } from "../../machine/support.js";
+import { allowCommand, deleteCommand, setCommand } from "../../store/kv/support.js";
+
+const KEYS = ["a", "b", "a", "c", "d", "b", "e"];
+
+test("the store passes", async () => {
+  const changes = KEYS.map((key, at) =>
+    KEYS.indexOf(key) < at ? deleteCommand(0n, key) : setCommand(0n, key, "v"),
+  );
+  const commands = [allowCommand(0n), ...changes].map(({ data }) => data);
+  for (const { run } of stateMachineContract((dir) => KvStateMachine.open({ dir }), commands)) await run();
+});
+
+const toggling = {
+  tables: { keys: table<string, boolean>() },
+  commands: {
+    toggle: {
+      input: z.string(),
+      apply({ keys }: { keys: Table<string, boolean> }, key: string): void {
+        if (!keys.delete(key)) keys.put(key, true);
+      },
+    },
+  },
+};
+
+const inMemory = defineMachine({
+  initial: () => ({ keys: [] as string[] }),
+  commands: { toggle: { input: z.string(), apply: ({ keys }, key) => keys.push(key) } },
+});
+
+test.each([
+  ["a database", defineDatabase(toggling)],
+  ["a durable machine", defineDurableMachine(toggling)],
+  ["a typed machine in memory", inMemory],
+] as const)("%s passes", async (_, machine: Machine) => {
+  const { commands, entries } = await standalone(machine);
+  for (const key of KEYS) await commands["toggle"]?.(key);
+  for (const { run } of stateMachineContract((dir) => openMachine(machine, { dir, logger: SILENT }), entries))
+    await run();
+});
