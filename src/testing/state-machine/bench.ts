@@ -94,12 +94,11 @@ export async function advance(machine: StateMachine, index: bigint): Promise<voi
   assert(machine.appliedIndex >= index, "apply must advance to its second argument, also without commands");
 }
 
-/** Cuts the body at other places than those at which it was written. */
-export async function restore(machine: StateMachine, { index, body }: State, chunkCount = 7): Promise<void> {
-  const size = Math.ceil(body.length / chunkCount);
+/** Each chunk has twice the size of the one before, so that chunks end within records. */
+export async function restore(machine: StateMachine, { index, body }: State, firstSize = 1): Promise<void> {
   let read = 0;
   async function* chunks(): AsyncGenerator<Buffer> {
-    while (read < body.length) {
+    for (let size = firstSize; read < body.length; size *= 2) {
       read += size;
       yield Buffer.from(body.subarray(read - size, read));
     }

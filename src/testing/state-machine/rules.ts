@@ -35,8 +35,11 @@ export const RULES: Rules = {
     assert(equal(again.results, results), "apply is not deterministic: its results vary");
     assert(equal(again.views, views), `apply is not deterministic: its state varies. ${COMPARE}`);
     const machine = await bench.after(0);
-    const batched = [await bench.apply(machine, 0, bench.all, 1), (await bench.stateOf(machine)).view];
-    assert(equal(batched, [results, views.at(-1)]), "a batch has another effect than single commands");
+    assert(equal(await bench.apply(machine, 0, bench.all, 1), results), "results depend on the batches");
+    assert(
+      equal((await bench.stateOf(machine)).view, views.at(-1)),
+      `the state depends on the batches. ${COMPARE}`,
+    );
   },
 
   async "the state and its index survive close"(bench) {
@@ -56,7 +59,7 @@ export const RULES: Rules = {
   async "restore rebuilds the state from a snapshot, in any chunks"(bench) {
     const state = await bench.stateOf(await bench.after(bench.all));
     const loss = `data is missing from the snapshot, or restore drops it. ${COMPARE}`;
-    await expectRestored(bench, state, loss, 1);
+    await expectRestored(bench, state, loss, state.body.length);
     await expectRestored(bench, state, "restore must read all chunks, and a chunk can end within a record");
   },
 
@@ -101,8 +104,8 @@ export async function history(bench: Bench): Promise<{ results: Buffer[]; views:
   return { results, views };
 }
 
-async function expectRestored(bench: Bench, state: State, advice: string, chunks?: number): Promise<void> {
+async function expectRestored(bench: Bench, state: State, advice: string, size?: number): Promise<void> {
   const machine = await bench.open();
-  await restore(machine, state, chunks).catch(blame(advice));
+  await restore(machine, state, size).catch(blame(advice));
   assert(await bench.has(machine, state), advice);
 }
