@@ -1,6 +1,6 @@
 // The state machines of this package pass the contract that users' machines must pass.
 
-import { test } from "vitest";
+import { describe, test } from "vitest";
 import { z } from "zod";
 import {
   defineDatabase,
@@ -12,6 +12,7 @@ import {
   table,
 } from "../../../src/machine/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
+import type { StateMachine } from "../../../src/raft/runtime/ports.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { stateMachineContract } from "../../../src/testing.js";
 import { standalone } from "../../machine/support.js";
@@ -19,12 +20,13 @@ import { allowCommand, deleteCommand, setCommand } from "../../store/kv/support.
 
 const KEYS = ["a", "b", "a", "c", "d", "b", "e"];
 
-test("the store passes", async () => {
+describe("the store", () => {
   const changes = KEYS.map((key, at) =>
     KEYS.indexOf(key) < at ? deleteCommand(0n, key) : setCommand(0n, key, "v"),
   );
   const commands = [allowCommand(0n), ...changes].map(({ data }) => data);
-  for (const { run } of stateMachineContract((dir) => KvStateMachine.open({ dir }), commands)) await run();
+  for (const { name, run } of stateMachineContract((dir) => KvStateMachine.open({ dir }), commands))
+    test(name, run);
 });
 
 const toggling = {
@@ -51,6 +53,14 @@ test.each([
 ] as const)("%s passes", async (_, machine: Machine) => {
   const { commands, entries } = await standalone(machine);
   for (const key of KEYS) await commands["toggle"]?.(key);
-  for (const { run } of stateMachineContract((dir) => openMachine(machine, { dir, logger: SILENT }), entries))
-    await run();
+  const open = (dir: string): Promise<StateMachine> => openMachine(machine, { dir, logger: SILENT });
+  for (const { run } of stateMachineContract(open, entries, recordsOf)) await run();
 });
+
+/** The snapshot of a durable machine has its change feed, which is stored batch by batch. */
+async function recordsOf(machine: StateMachine): Promise<string[]> {
+  const contents = await machine.contents?.();
+  const records = Array.from((await contents?.records) ?? [], String);
+  contents?.release?.();
+  return records.sort();
+}
