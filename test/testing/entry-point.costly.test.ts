@@ -104,12 +104,13 @@ test.each([
 test("stateMachineContract ends a case whose machine hangs, and removes its folder", () => {
   const { stdout } = run(`
     import { existsSync } from "node:fs";
+    import { dirname } from "node:path";
     import timers from "node:timers";
 
     timers.setTimeout = (run, _, ...args) => globalThis.setTimeout(run, 0, ...args);
     const { stateMachineContract } = await import("raft-node/testing");
     let folder;
-    const open = (dir) => new Promise(() => (folder = dir));
+    const open = (dir) => new Promise(() => (folder = dirname(dir)));
     const [{ run }] = stateMachineContract(open, Array(4).fill(new Uint8Array()));
     await run().catch((error) => console.log(error.message, existsSync(folder)));
   `);

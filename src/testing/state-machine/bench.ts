@@ -1,12 +1,13 @@
 // The machines and folders of one case. It calls a machine as a node does, and checks what must hold for every call.
 
 import assert from "node:assert/strict";
-import { mkdtempSync } from "node:fs";
+import { existsSync, mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { isDeepStrictEqual as equal } from "node:util";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import { isBytes } from "../../util/bytes.js";
+import { tryAsync } from "../../util/try-async.js";
 import { collectBody } from "../memory-snapshots.js";
 
 export interface Subject {
@@ -33,8 +34,12 @@ export class Bench {
     this.half = Math.floor(this.all / 2);
   }
 
-  async open(dir: string = mkdtempSync(join(this.root, "machine-"))): Promise<StateMachine> {
-    const machine = await this.subject.open(dir);
+  /** Like a node, it does not create the folder of a new machine. */
+  async open(dir: string = join(mkdtempSync(join(this.root, "machine-")), "state")): Promise<StateMachine> {
+    const machine = await tryAsync(() => this.subject.open(dir)).catch((cause: unknown) => {
+      if (existsSync(dir)) throw cause;
+      return blame("open has failed, and has not created its folder")(cause);
+    });
     assert(machine?.close, "open must return a StateMachine: wrap a MemoryState in MemoryStateMachine");
     this.dirs.set(machine, dir);
     assert(typeof machine.appliedIndex === "bigint", "appliedIndex must be a bigint, such as 0n");

@@ -19,7 +19,7 @@ const queue = new SerialQueue();
 
 /**
  * Returns the test cases for a `StateMachine`. They also open copies of its folder from the middle of a call, as after `kill -9`.
- * @param open opens the machine whose files are in `dir`, which is empty for a new one. Several machines are open at once.
+ * @param open opens the machine whose files are in `dir`, and creates that folder for a new one. Several machines are open at once.
  * @param commands at least four commands. Each half of them must change the state.
  * @param compare returns the data on which replicas must agree. Default: the bytes of a snapshot.
  */

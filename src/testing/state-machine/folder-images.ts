@@ -11,7 +11,8 @@ const MAX_ATTEMPTS = 50;
 
 /** Returns `known`, the previous image, if nothing was written since, and undefined if the files do not come to rest. */
 export function readImage(dir: string, known: Image | undefined): Image | undefined {
-  const names = (): string[] => fs.readdirSync(dir, { recursive: true, encoding: "utf8" }).sort();
+  const names = (): string[] =>
+    fs.existsSync(dir) ? fs.readdirSync(dir, { recursive: true, encoding: "utf8" }).sort() : [];
   const isWritten = (name: string): boolean => fs.statSync(join(dir, name)).mtimeMs !== 0;
   const read = (): Image => new Map(names().map((name) => [name, take(join(dir, name), known?.get(name))]));
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt += 1) {

@@ -92,8 +92,9 @@ test("a MemoryStateMachine passes", async () => {
 test("a large file in the folder does not hide two transactions", async () => {
   const ballast = Buffer.alloc(32 * 2 ** 20);
   const open = (dir: string): TallyMachine => {
+    const disk = jsonFile(dir);
     writeFileSync(join(dir, "ballast"), ballast);
-    return new TallyMachine(jsonFile(dir), "stores its rows before their index");
+    return new TallyMachine(disk, "stores its rows before their index");
   };
   const cases = stateMachineContract(open, COMMANDS).filter(({ name }) =>
     name.includes("crash during apply"),
@@ -110,6 +111,14 @@ test("a machine whose snapshots vary is told to pass `compare`, and passes with 
   };
   expectOnly("pass `compare`", await failuresOf(stateMachineContract(open, COMMANDS)));
   expect(await failuresOf(stateMachineContract(open, COMMANDS, ({ state }) => state.items))).toEqual([]);
+});
+
+test("a machine that expects its folder to exist is told so", async () => {
+  const open = (dir: string): TallyMachine => {
+    writeFileSync(join(dir, "lock"), "");
+    return new TallyMachine(jsonFile(dir), "does nothing unusual");
+  };
+  expectOnly("has not created its folder", await failuresOf(stateMachineContract(open, COMMANDS)));
 });
 
 test("commands or a `compare` that show no change are refused", async () => {

@@ -1,6 +1,6 @@
 // Ways to keep rows in a folder, behind one interface, so that one machine can run on each of them.
 
-import { existsSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { open } from "lmdb";
 
@@ -15,6 +15,7 @@ export interface Disk {
 
 /** Never flushes, so two commits are only microseconds apart. */
 export function jsonFile(dir: string): Disk {
+  mkdirSync(dir, { recursive: true });
   const file = join(dir, "rows.json");
   const rows = (): Rows => new Map(existsSync(file) ? JSON.parse(readFileSync(file, "utf8")) : []);
   return {
@@ -62,6 +63,7 @@ export const HAS_SQLITE: boolean = SQLITE !== undefined;
 export function sqlite(journal: "DELETE" | "WAL"): (dir: string) => Disk {
   return (dir) => {
     if (SQLITE === undefined) throw new Error("this Node.js has no node:sqlite");
+    mkdirSync(dir, { recursive: true });
     const db = new SQLITE.DatabaseSync(join(dir, "rows.db"));
     db.exec(`PRAGMA journal_mode = ${journal}; PRAGMA synchronous = OFF`);
     db.exec("CREATE TABLE IF NOT EXISTS rows (key TEXT PRIMARY KEY, value TEXT)");

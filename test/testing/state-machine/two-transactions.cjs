@@ -4,6 +4,7 @@ const fs = require("node:fs");
 const { stateMachineContract } = require("raft-node/testing");
 
 function open(dir) {
+  fs.mkdirSync(dir, { recursive: true });
   const file = `${dir}/state`;
   let [index, text] = fs.existsSync(file) ? JSON.parse(fs.readFileSync(file, "utf8")) : [0, ""];
   function store(...next) {
