@@ -156,6 +156,23 @@ test("a stop keeps a snapshot whose chunks were all accepted", async () => {
   expect(host.snapshots.latest()?.metadata?.index).toBe(machine.appliedIndex);
 });
 
+test("a snapshot is not written after a stop has given up on it and closed the machine", async () => {
+  const { host, node, machine } = await started();
+  const { open, opened } = gate();
+  const create = host.snapshots.create.bind(host.snapshots);
+  host.snapshots.create = (...call) => opened.then(() => create(...call));
+  machine.close = async () => {
+    // The pinned view ends with the files.
+    machine.write = async () => {};
+  };
+  const taking = errorOf(node.takeSnapshot());
+  await host.clock.settle();
+  await expect(host.resultOf(node.stop({ closeMs: 10 }))).rejects.toThrow("not everything closed");
+  open();
+  await host.resultOf(taking);
+  expect(await host.rowsAfterRestart()).toEqual(["a", "b", "c"]);
+});
+
 test.each<readonly [string, (machine: Rows, index: bigint) => Promise<Uint8Array[]>]>([
   ["throws", () => Promise.reject(new Error("the helper was closed"))],
   ["returns no result", async () => []],
