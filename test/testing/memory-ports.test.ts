@@ -41,4 +41,15 @@ describe("MemorySnapshots", () => {
   });
   for (const { name, run } of snapshotStoreContract(async () => opened(new MemorySnapshots())))
     test(name, run);
+
+  test("the contract accepts a store whose latest snapshot has its data in a Buffer", async () => {
+    class WithBuffers extends MemorySnapshots {
+      override latest(): ReturnType<MemorySnapshots["latest"]> {
+        const snapshot = super.latest();
+        return snapshot && { ...snapshot, data: Buffer.from(snapshot.data) };
+      }
+    }
+    for (const { run } of snapshotStoreContract(async () => opened(new WithBuffers())))
+      await expect(run()).resolves.toBeUndefined();
+  });
 });
