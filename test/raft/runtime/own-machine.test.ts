@@ -255,10 +255,24 @@ test.each<readonly [string, () => StateMachine, RegExp]>([
       machine.apply = (commands, index) => apply(commands, Number(index) as never);
       return machine;
     },
-    /at index 1, which is not a bigint/,
+    /must be a bigint such as 0n, got 1$/,
   ],
 ])("the start names the mistake of a machine that %s", async (_, make, problem) => {
   await expect(new Host().start(make())).rejects.toThrow(problem);
+});
+
+test.each<readonly [string, PropertyDescriptorMap, string]>([
+  ["digits as its first appliedIndex", { appliedIndex: { value: "0" } }, "must be a bigint"],
+  ["no restore", { restore: { value: undefined } }, "lacks restore"],
+])("a machine with %s works, and gets one warning", async (_, members, warning) => {
+  const { host, machine } = await started(rowsWith(members));
+  expect(machine.rows).toEqual(["a", "b", "c"]);
+  expect(host.warnings).toEqual([expect.stringContaining(warning)]);
+});
+
+test("a machine that returns bytes as its snapshot is told what to return", async () => {
+  const { host, node } = await started(rowsWith({ snapshot: { value: async () => bytesOf("a") } }));
+  await expect(host.resultOf(node.takeSnapshot())).rejects.toThrow("{ appliedIndex, write, release }");
 });
 
 test("a snapshot whose appliedIndex is a number works, and gets a warning", async () => {
