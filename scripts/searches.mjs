@@ -14,6 +14,11 @@ export const SEARCHES = {
     count: 10,
     command: (first, count) => `npm run simulate -- --from ${first} --seeds ${count}`,
   },
+  "own-parts": {
+    share: 1,
+    count: 60,
+    command: (first, count) => `npm run simulate -- --theme own-parts --from ${first} --seeds ${count}`,
+  },
   operator: {
     share: 4,
     count: 4,

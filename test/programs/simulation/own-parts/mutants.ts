@@ -1,0 +1,69 @@
+// Each of these bugs breaks a promise to a user's parts, and was in a release. See ../mutants.ts for how they are applied.
+
+import type { Mutant } from "../mutants.js";
+import { OWN_PARTS_THEME } from "./simulation.js";
+
+interface Bug extends Omit<Mutant, "theme"> {
+  /** The promise whose monitor finds it. */
+  readonly breaks: string;
+}
+
+const BUGS: readonly Bug[] = [
+  {
+    name: "refused chunk not noticed",
+    why: "a stop stores a cut snapshot as complete, if the machine does not await the sink",
+    breaks: "a stored body is the whole state at its index",
+    find: "hasResolved = true; await allAccepted;",
+    replace: "hasResolved = true;",
+  },
+  {
+    name: "state saved after a failure during the stop",
+    why: "the final snapshot holds half of a batch",
+    breaks: "a state that has failed is not used again",
+    find: "if (context.lateFailure !== undefined) throw context.lateFailure;",
+    replace: "",
+  },
+  {
+    name: "snapshot written after the machine has closed",
+    why: "an empty body is stored as the state once `closeMs` has run out",
+    breaks: "the machine is not called after close",
+    find: "requireWanted(); const writeChunk = (chunk: Uint8Array)",
+    replace: "const writeChunk = (chunk: Uint8Array)",
+  },
+  {
+    name: "log compacted without a durableIndex",
+    why: "a crash loses the commands that the machine has not stored yet",
+    breaks: "the state or a snapshot holds the compacted entries durably",
+    find: "if (!this.#compactsBehindSnapshots) return durableIndexOf(stateMachine) ?? 0n;",
+    replace:
+      "if (!this.#compactsBehindSnapshots || stateMachine.durableIndex === undefined) return stateMachine.durableIndex;",
+  },
+  {
+    name: "early return at the last command refused",
+    why: "the node fails at every start if an empty entry ends the batch",
+    breaks: "a node fails only if a part does",
+    find: "if (results.length > 0 && appliedIndex === commands[results.length - 1]?.index) return;",
+    replace:
+      "if (results.length < commands.length && appliedIndex === commands[results.length - 1]?.index) return;",
+  },
+  {
+    name: "empty entry skipped after an early return",
+    why: "the node takes the state for further than it is",
+    breaks: "the node is never ahead of its state",
+    find: "reached >= lastOf(batch).index ? batch : batch.filter(",
+    replace: "reached + 1n >= lastOf(batch).index && lastOf(batch).data.length === 0 ? batch : batch.filter(",
+  },
+  {
+    name: "older snapshot becomes the latest",
+    why: "MemorySnapshots removes the only snapshot that reaches the log",
+    breaks: "an older snapshot does not become the latest",
+    find: "if (snapshotPosition(snapshot).index < (this.#latest?.metadata?.index ?? 0n)) return;",
+    replace: "",
+  },
+];
+
+export const OWN_PARTS_MUTANTS = BUGS.map((bug) => ({
+  ...bug,
+  name: `own parts: ${bug.name}`,
+  theme: OWN_PARTS_THEME,
+}));

@@ -1,0 +1,35 @@
+// Runs some seeds of nodes with a user's own parts. `npm run simulate -- --theme own-parts` searches further.
+
+import { execFile } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+import { expect, test } from "vitest";
+import { missingEffects } from "../effects.js";
+import { oncePerSeed } from "../once-per-seed.js";
+import { OWN_PARTS_MUTANTS } from "./mutants.js";
+import { OWN_PARTS_EFFECTS, simulateOwnParts } from "./simulation.js";
+
+const SEEDS = Array.from({ length: 40 }, (_, at) => at + 1);
+const SCRIPT = fileURLToPath(new URL("../../../../scripts/simulate.mjs", import.meta.url));
+
+const runOf = oncePerSeed(simulateOwnParts);
+
+test.each(SEEDS)("nodes keep their promises to a user's parts under the faults of seed %i", async (seed) => {
+  const { violation, lines } = await runOf(seed);
+  expect(violation, lines.join("\n")).toBeUndefined();
+});
+
+test("every fault and operation takes effect under some seed", async () => {
+  expect(await missingEffects(OWN_PARTS_EFFECTS, runOf)).toEqual([]);
+});
+
+test("the seed determines the trace", async () => {
+  expect((await simulateOwnParts(1)).traceHash).toBe((await runOf(1)).traceHash);
+});
+
+test("these seeds find each planted mistake", async () => {
+  const args = [SCRIPT, "--mutants", "own parts:", "--seeds", `${SEEDS.length}`];
+  const { stdout } = await promisify(execFile)(process.execPath, args);
+  const findings = stdout.match(/(?<=\d \| ).+(?= \|$)/gm);
+  expect(findings).toEqual(OWN_PARTS_MUTANTS.map(({ breaks }) => breaks));
+});

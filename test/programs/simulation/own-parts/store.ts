@@ -1,0 +1,142 @@
+// A snapshot store whose calls are slow or fail, and whose reads are short. It asserts the promises of `SnapshotStore`. The
+// simulated transport bypasses it, so all calls come from the node.
+
+import { snapshotPosition } from "../../../../src/raft/core/messages.js";
+import type { LogIndex } from "../../../../src/raft/core/types.js";
+import type {
+  DurableLog,
+  MembershipRecord,
+  Snapshot,
+  SnapshotDescriptor,
+  SnapshotMetadata,
+  SnapshotReader,
+  SnapshotReceiver,
+  SnapshotSink,
+  SnapshotStore,
+} from "../../../../src/raft/runtime/ports.js";
+import type { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
+import { decodeRows } from "./judge.js";
+import type { Run } from "./run.js";
+
+export class AwkwardStore implements SnapshotStore {
+  #isCreating = false;
+
+  constructor(
+    private readonly run: Run,
+    private readonly disk: MemorySnapshots,
+    private readonly log: DurableLog,
+    private readonly recoverableIndex: () => LogIndex,
+  ) {}
+
+  latest(): Snapshot | undefined {
+    return this.disk.latest();
+  }
+
+  async create(
+    metadata: SnapshotMetadata,
+    membership: MembershipRecord,
+    write: (sink: SnapshotSink) => Promise<void>,
+  ): Promise<Snapshot> {
+    const { run } = this;
+    const { index } = metadata;
+    run.called("store", `create ${index}`);
+    run.require(!this.#isCreating, "one snapshot is created at a time");
+    run.require(
+      membership.index <= index,
+      "a snapshot has the membership of its index",
+      `${membership.index} at ${index}`,
+    );
+    this.#isCreating = true;
+    try {
+      await run.pause();
+      const chunks = await this.#collect(write);
+      run.requireInHistory(
+        { index, rows: decodeRows(chunks) },
+        "a stored body is the whole state at its index",
+      );
+      await run.step("create");
+      const snapshot = await this.#keepingNewest(() =>
+        this.disk.create(metadata, membership, (sink) => sink(Buffer.concat(chunks))),
+      );
+      await run.pause();
+      return snapshot;
+    } finally {
+      this.#isCreating = false;
+    }
+  }
+
+  async openRead(snapshotId: string): Promise<SnapshotReader> {
+    const { run } = this;
+    run.called("store", `openRead ${snapshotId}`);
+    const body = await this.disk.openRead(snapshotId);
+    await run.step("openRead");
+    const reader = run.hold("a reader");
+    return {
+      sizeBytes: body.sizeBytes,
+      read: async (offset, maxBytes, memory) => {
+        run.require(reader.isHeld(), "a closed reader is not read");
+        // The caller has said that it no longer needs the previous chunk.
+        memory?.fill(0, 0, body.sizeBytes);
+        await run.step("read");
+        const chunk = await body.read(offset, Math.min(maxBytes, run.random.int(1, body.sizeBytes + 2)));
+        memory?.set(chunk);
+        return memory?.subarray(0, chunk.length) ?? chunk;
+      },
+      close: async () => {
+        reader.release();
+        await run.step("close");
+        await body.close();
+      },
+    };
+  }
+
+  async receive(descriptor: SnapshotDescriptor): Promise<SnapshotReceiver> {
+    await this.run.pause();
+    return this.disk.receive(descriptor);
+  }
+
+  async install(snapshot: Snapshot): Promise<void> {
+    const { run } = this;
+    run.called("store", `install ${snapshotPosition(snapshot).index}`);
+    await run.step("install");
+    await this.#keepingNewest(() => this.disk.install(snapshot));
+    await run.pause();
+  }
+
+  async removeBefore(index: LogIndex): Promise<void> {
+    const { run } = this;
+    run.called("store", `removeBefore ${index}`);
+    run.require(index < this.log.storage.firstIndex(), "removeBefore is below the log");
+    run.require(
+      index <= this.recoverableIndex(),
+      "the state or a snapshot holds the entries below removeBefore",
+    );
+    await run.step("removeBefore");
+    await this.disk.removeBefore(index);
+  }
+
+  /** The writer need not wait for a chunk, and may reuse its memory once it has. */
+  async #collect(write: (sink: SnapshotSink) => Promise<void>): Promise<readonly Uint8Array[]> {
+    const chunks: Uint8Array[] = [];
+    let queue: Promise<void> = Promise.resolve();
+    const written = write((chunk) => {
+      queue = queue.then(async () => {
+        await this.run.step("create");
+        chunks.push(Uint8Array.from(chunk));
+      });
+      queue.catch(() => {});
+      return queue;
+    });
+    await written.finally(() => queue);
+    return chunks;
+  }
+
+  /** `MemorySnapshots` is a part that users get too. */
+  async #keepingNewest<T>(change: () => Promise<T>): Promise<T> {
+    const latestIndex = (): LogIndex => this.latest()?.metadata?.index ?? 0n;
+    const before = latestIndex();
+    const result = await change();
+    this.run.require(latestIndex() >= before, "an older snapshot does not become the latest");
+    return result;
+  }
+}
