@@ -29,6 +29,7 @@ test.each([
   ["fetched states", [1]],
   ["sleeping groups", [2]],
   ["late responses", [1]],
+  ["only fullDisk", [7_210]],
 ])("a group violates no safety property with %s", async (theme, seeds) => {
   for (const seed of seeds) await expectInvariantsHold(simulator(), seed, theme);
 });
