@@ -1,4 +1,4 @@
-// A child process that runs this bundle and serves a benchmark's calls over IPC.
+// A child process that runs this bundle or another program, and serves a benchmark's calls over IPC.
 
 import { type ChildProcess, spawn } from "node:child_process";
 
@@ -24,6 +24,13 @@ interface Call {
 type CallResponse =
   | { readonly callId: number; readonly response: unknown }
   | { readonly callId: number; readonly error: string };
+
+/** A program in another language that serves calls as `serveCalls` does. */
+export interface Program {
+  readonly file: string;
+  readonly args: readonly string[];
+  readonly cwd: string;
+}
 
 interface Launch {
   /** A command that replaces itself with the process, as `unshare` does. */
@@ -58,6 +65,12 @@ export function serveCalls<Calls extends CallMap>(handlers: Handlers<Calls>): vo
   process.send?.(READY);
 }
 
+function exportOfBundle(name: string): Program {
+  const source = `const { ${name} } = await import(${JSON.stringify(import.meta.url)}); await ${name}();`;
+  const args = ["--expose-gc", "--input-type=module", "--eval", source];
+  return { file: process.execPath, args, cwd: process.cwd() };
+}
+
 export class BenchProcess<Calls extends CallMap> {
   readonly #process: ChildProcess;
   readonly #pending = new Map<
@@ -83,15 +96,16 @@ export class BenchProcess<Calls extends CallMap> {
     });
   }
 
-  /** @param run the name of the bundle's export that the process runs */
+  /** @param run the name of the bundle's export that the process runs, or another program */
   static async start<Calls extends CallMap>(
-    run: string,
+    run: string | Program,
     settings: ProcessSettings,
     { wrapper = [], detached = false }: Launch = {},
   ): Promise<BenchProcess<Calls>> {
-    const program = `const { ${run} } = await import(${JSON.stringify(import.meta.url)}); await ${run}();`;
-    const [file = "", ...args] = [...wrapper, process.execPath, "--expose-gc", "--input-type=module"];
-    const child = spawn(file, [...args, "--eval", program], {
+    const program = typeof run === "string" ? exportOfBundle(run) : run;
+    const [file = "", ...args] = [...wrapper, program.file, ...program.args];
+    const child = spawn(file, args, {
+      cwd: program.cwd,
       detached,
       env: { ...process.env, [SETTINGS_VARIABLE]: JSON.stringify(settings) },
       stdio: ["ignore", "inherit", "inherit", "ipc"],

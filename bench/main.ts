@@ -9,6 +9,7 @@ import { faults } from "./faults.js";
 import { groups } from "./groups.js";
 import { imports } from "./imports.js";
 import { leases } from "./leases.js";
+import { libraries } from "./libraries.js";
 import { node } from "./node.js";
 import { overload } from "./overload.js";
 import { placement } from "./placement.js";
@@ -53,6 +54,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   core,
   storage,
   node,
+  libraries,
   service,
   tables,
   views,

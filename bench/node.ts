@@ -1,8 +1,9 @@
 // Measures embedded nodes in real processes, with LMDB and loopback sockets: writes at several concurrency levels, leader
 // failover, a slow follower, and a snapshot transfer under load.
 
-import type { Latencies, Memory, TakenOver } from "./node/calls.js";
-import { BenchCluster, type BenchNode, sleep, until } from "./node/cluster.js";
+import type { Latencies, Memory } from "./node/calls.js";
+import { BenchCluster, type BenchNode, measure, until } from "./node/cluster.js";
+import { failOver } from "./node/failover.js";
 import { quantile } from "./node/load.js";
 import { durableState, typedWrites } from "./node/typed.js";
 import { yardsticks } from "./node/yardsticks.js";
@@ -13,6 +14,7 @@ const ELECTION_TIMEOUT_MS = 1_000;
 const WARM_UP_MS = 1_000;
 const MIB = 1024 * 1024;
 const STEADY_DEPTH = 64;
+const STEADY_LOAD = { inFlight: STEADY_DEPTH, bytes: BYTES };
 
 export const node: Benchmark = {
   title: "embedded nodes in separate processes: LMDB, HTTP/2 on the loopback, proposals of 256 bytes",
@@ -56,13 +58,13 @@ async function writes(
 ): Promise<void> {
   await BenchCluster.with(size, {}, async (cluster) => {
     const leader = await cluster.leader();
-    await measure(leader, STEADY_DEPTH, WARM_UP_MS);
+    await measure(leader, STEADY_LOAD, WARM_UP_MS);
     for (const inFlight of depths) {
       note(`writes: ${size} nodes, ${inFlight} in flight`);
       const params = { nodes: size, inFlight, bytes: BYTES };
       const nodes = [leader, ...cluster.others(leader)];
       const before = await Promise.all(nodes.map((one) => one.call("counts", {})));
-      const load = await measure(leader, inFlight, seconds(options));
+      const load = await measure(leader, { inFlight, bytes: BYTES }, seconds(options));
       const after = await Promise.all(nodes.map((one) => one.call("counts", {})));
       reportLatencies(report, "write", load, params);
       if (load.failures > 0) note(`${load.failures} proposals failed with ${JSON.stringify(params)}`);
@@ -91,19 +93,10 @@ async function failover(report: Report, note: (text: string) => void, options: O
     const tookMs = { elected: new Float64Array(kills), applied: new Float64Array(kills) };
     for (let kill = 0; kill < kills; kill += 1) {
       if (kill % 10 === 0) note(`failover: ${kill} of ${kills} leaders killed`);
-      const leader = await cluster.leader();
-      const survivors = cluster.others(leader);
-      await measure(leader, STEADY_DEPTH, 100);
-      for (const survivor of survivors) await cluster.caughtUp(survivor, leader);
-      const waiting = survivors.map((one) => one.call("proposeWhenLeading", {}));
-      const startedMs = Date.now();
-      const exited = leader.kill();
-      const { ledAtMs, appliedAtMs } = await Promise.any(waiting.map(async (wait) => taken(await wait)));
-      tookMs.elected[kill] = ledAtMs - startedMs;
-      tookMs.applied[kill] = appliedAtMs - startedMs;
-      await Promise.all(survivors.map((one) => one.call("stopWaiting", {})));
-      await Promise.all([exited, ...waiting]);
-      const again = await cluster.start(leader.id);
+      const { formerLeader, electedMs, appliedMs } = await failOver(cluster, "SIGKILL");
+      tookMs.elected[kill] = electedMs;
+      tookMs.applied[kill] = appliedMs;
+      const again = await cluster.start(formerLeader);
       await cluster.caughtUp(again, await cluster.leader());
     }
     return { elected: tookMs.elected.sort(), applied: tookMs.applied.sort() };
@@ -117,11 +110,6 @@ async function failover(report: Report, note: (text: string) => void, options: O
   report("failover-p99-in-election-timeouts", quantile(applied, 0.99) / ELECTION_TIMEOUT_MS, "x", params);
 }
 
-function taken(outcome: TakenOver | "cancelled"): TakenOver {
-  if (outcome === "cancelled") throw new Error("no node took over before the deadline");
-  return outcome;
-}
-
 /** Measures how a follower that runs for only 10 of every 100 ms affects writes and the leader's memory. */
 async function slowFollower(report: Report, note: (text: string) => void, options: Options): Promise<void> {
   note("a slow follower");
@@ -130,12 +118,12 @@ async function slowFollower(report: Report, note: (text: string) => void, option
     const [slow] = cluster.others(leader);
     if (slow === undefined) return;
     const params = { nodes: 3, inFlight: STEADY_DEPTH, bytes: BYTES };
-    await measure(leader, STEADY_DEPTH, WARM_UP_MS);
+    await measure(leader, STEADY_LOAD, WARM_UP_MS);
     await leader.call("peakMemory", {});
-    const undisturbed = await measure(leader, STEADY_DEPTH, seconds(options));
+    const undisturbed = await measure(leader, STEADY_LOAD, seconds(options));
     const usual = await leader.call("peakMemory", {});
     const throttle = startThrottling(slow);
-    const disturbed = await measure(leader, STEADY_DEPTH, seconds(options));
+    const disturbed = await measure(leader, STEADY_LOAD, seconds(options));
     throttle.stop();
     const startedMs = performance.now();
     await cluster.caughtUp(slow, leader);
@@ -176,12 +164,12 @@ async function snapshot(report: Report, note: (text: string) => void, options: O
     await leader.call("startLoad", { inFlight: 256, bytes: BYTES });
     await until("the log to be compacted", async () => (await leader.call("position", {})).applied > 20_000);
     await leader.call("endLoad", {});
-    const undisturbed = await measure(leader, STEADY_DEPTH, seconds(options));
+    const undisturbed = await measure(leader, STEADY_LOAD, seconds(options));
     note(`snapshot: ${mib} MiB to a new learner`);
     const learner = await cluster.startSpare();
     const nodes = { leader, learner };
     const before = await peaks(nodes);
-    await leader.call("startLoad", { inFlight: STEADY_DEPTH, bytes: BYTES });
+    await leader.call("startLoad", STEADY_LOAD);
     const startedMs = performance.now();
     await leader.call("addLearner", { id: learner.id, address: learner.address });
     await cluster.caughtUp(learner, leader);
@@ -218,12 +206,6 @@ function reportGrowth(
 ): void {
   report(`${name}-rss-growth`, (after.rssBytes - before.rssBytes) / MIB, "MiB", params);
   report(`${name}-own-memory-growth`, (after.ownBytes - before.ownBytes) / MIB, "MiB", params);
-}
-
-async function measure(leader: BenchNode, inFlight: number, ms: number): Promise<Latencies> {
-  await leader.call("startLoad", { inFlight, bytes: BYTES });
-  await sleep(ms);
-  return leader.call("endLoad", {});
 }
 
 function reportLatencies(report: Report, name: string, load: Latencies, params: Parameters<Report>[3]): void {

@@ -2,6 +2,13 @@
 
 import type { ProcessSettings } from "../bench-process.js";
 
+export interface LoadSettings {
+  readonly inFlight: number;
+  readonly bytes: number;
+  /** Makes linearizable reads instead of proposals. */
+  readonly reads?: boolean;
+}
+
 export interface Latencies {
   readonly ops: number;
   readonly failures: number;
@@ -38,8 +45,8 @@ export interface TakenOver {
 }
 
 export type Calls = {
-  /** Proposes on the leader, keeping `inFlight` proposals in flight until `endLoad`. */
-  startLoad: { args: { readonly inFlight: number; readonly bytes: number }; response: true };
+  /** Keeps `inFlight` calls on the leader in flight until `endLoad`. */
+  startLoad: { args: LoadSettings; response: true };
   endLoad: { args: object; response: Latencies };
   counts: { args: object; response: Counts };
   position: { args: object; response: Position };
@@ -53,10 +60,11 @@ export type Calls = {
 
 /**
  * - `propose`, `raw`: `node.propose` and `replica.write` on a state machine that does nothing.
+ * - `map`: `node.propose` on a map of bytes in memory.
  * - `json`: `replica.write` on a map with hand-written JSON commands.
  * - `typed`, `durable`: typed commands on a map in memory, and on a table on disk.
  */
-export type WorkloadName = "propose" | "raw" | "json" | "typed" | "durable";
+export type WorkloadName = "propose" | "raw" | "map" | "json" | "typed" | "durable";
 
 export interface NodeSettings extends ProcessSettings {
   readonly workload: WorkloadName;

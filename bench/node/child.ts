@@ -33,8 +33,8 @@ function handlersOf({ node, metrics, writer }: Workload, memory: PeakMemory): Ha
   let load: Load | undefined;
   let waiting = false;
   return {
-    startLoad: async ({ inFlight, bytes }) => {
-      load = new Load([writer], inFlight, bytes);
+    startLoad: async ({ inFlight, bytes, reads }) => {
+      load = new Load([reads ? { propose: () => node.readIndex() } : writer], inFlight, bytes);
       return true;
     },
     endLoad: async () => {

@@ -4,8 +4,8 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { BenchProcess } from "../bench-process.js";
-import type { Calls, NodeSettings, WorkloadName } from "./calls.js";
+import { BenchProcess, type Program } from "../bench-process.js";
+import type { Calls, Latencies, LoadSettings, NodeSettings, WorkloadName } from "./calls.js";
 
 const SETTLE_POLL_MS = 5;
 const SETTLE_LIMIT_MS = 600_000;
@@ -16,6 +16,8 @@ export interface ClusterOptions {
   readonly workload?: WorkloadName;
   readonly stateBytes?: number;
   readonly durableState?: boolean;
+  /** Runs the nodes of another library instead. */
+  readonly program?: Program;
 }
 
 export class BenchCluster {
@@ -58,7 +60,7 @@ export class BenchCluster {
       stateBytes: this.options.stateBytes ?? 0,
       durableState: this.options.durableState ?? true,
     };
-    const node = await BenchProcess.start<Calls>("runBenchNode", settings);
+    const node = await BenchProcess.start<Calls>(this.options.program ?? "runBenchNode", settings);
     this.nodes.set(id, node);
     return node;
   }
@@ -92,6 +94,12 @@ export class BenchCluster {
       async () => (await node.call("position", {})).applied >= applied,
     );
   }
+}
+
+export async function measure(leader: BenchNode, load: LoadSettings, ms: number): Promise<Latencies> {
+  await leader.call("startLoad", load);
+  await sleep(ms);
+  return leader.call("endLoad", {});
 }
 
 export async function until(description: string, condition: () => Promise<boolean>): Promise<void> {

@@ -10,6 +10,7 @@ import type { EmbedContext } from "../../src/server/embedded-node.js";
 import type { NodeSettings } from "./calls.js";
 import type { Writer } from "./load.js";
 import { BenchMachine } from "./machine.js";
+import { MapState, mapCommand } from "./map-state.js";
 
 export interface Workload extends Pick<EmbedContext<StateMachine>, "node" | "metrics"> {
   readonly writer: Writer;
@@ -63,6 +64,17 @@ export async function startWorkload(options: NodeOptions, settings: NodeSettings
       const stateMachine = (): BenchMachine => new BenchMachine(settings.stateBytes, settings.durableState);
       const replica = await embedRaftNode({ ...options, stateMachine });
       return { ...replica, writer: settings.workload === "raw" ? { propose: replica.write } : replica.node };
+    }
+    case "map": {
+      const replica = await embedRaftNode({
+        ...options,
+        stateMachine: () => new MemoryStateMachine(new MapState()),
+      });
+      const propose = (value: Uint8Array): Promise<unknown> => {
+        written += 1;
+        return replica.node.propose(mapCommand(written, value));
+      };
+      return { ...replica, writer: { propose } };
     }
     case "json": {
       const replica = await embedRaftNode({

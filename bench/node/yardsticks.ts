@@ -19,7 +19,7 @@ export async function yardsticks(report: Report): Promise<void> {
   await bareHttp2(report, [1, 64]);
 }
 
-async function bareFsync(report: Report): Promise<void> {
+export async function bareFsync(report: Report): Promise<void> {
   const dir = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
   const file = await open(join(dir, "file"), "w");
   try {

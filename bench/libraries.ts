@@ -1,0 +1,183 @@
+// Gives `RaftNode`, hashicorp/raft and dragonboat the same work: three processes each, a map as the state, and callers in the
+// leader's process. The Go nodes are built from bench/libraries, if Go is installed.
+
+import { mkdtemp, rm } from "node:fs/promises";
+import { loadavg, tmpdir } from "node:os";
+import { join } from "node:path";
+import { go, whyGoFailed } from "./go.js";
+import type { LoadSettings } from "./node/calls.js";
+import { BenchCluster, type ClusterOptions, measure, sleep } from "./node/cluster.js";
+import { failOver } from "./node/failover.js";
+import { bareFsync } from "./node/yardsticks.js";
+import { projectRoot } from "./placement/nodes.js";
+import { cpuSecondsOf, memoryOf } from "./process-usage.js";
+import { type Benchmark, byPosition, median, type Params, type Report } from "./report.js";
+
+const PEERS = ["hashicorp-bolt", "hashicorp-wal", "dragonboat"];
+const OURS: Library = { name: "raft-node", options: { workload: "map" } };
+const MIB = 1024 * 1024;
+const WARM_UP = { load: { inFlight: 16, bytes: 256 }, ms: 4_000 };
+/** Lets a cluster finish the work of its turn before the next one begins. */
+const REST_MS = 200;
+
+/** Large writes come last, because they leave much work and memory behind. */
+const WORKLOADS: readonly LoadSettings[] = [
+  { inFlight: 1, bytes: 256 },
+  { inFlight: 16, bytes: 256 },
+  { inFlight: 256, bytes: 256 },
+  { inFlight: 4_096, bytes: 256 },
+  { inFlight: 1, bytes: 0, reads: true },
+  { inFlight: 256, bytes: 0, reads: true },
+  { inFlight: 16, bytes: 65_536 },
+];
+
+const FAULTS = [
+  { name: "killed", signal: "SIGKILL" },
+  { name: "frozen", signal: "SIGSTOP" },
+] as const;
+
+const FIGURES = [
+  { figure: "ops-per-second", unit: "1/s" },
+  { figure: "p50", unit: "ms" },
+  { figure: "p99", unit: "ms" },
+  { figure: "cpu-per-op", unit: "µs" },
+  { figure: "memory", unit: "MiB" },
+] as const;
+
+type Turn = Readonly<Record<(typeof FIGURES)[number]["figure"] | "failures", number>>;
+
+interface Library {
+  readonly name: string;
+  readonly options: ClusterOptions;
+}
+
+/** The clusters by the name of their library. */
+type Clusters = ReadonlyMap<string, BenchCluster>;
+
+export const libraries: Benchmark = {
+  title: "RaftNode beside hashicorp/raft and dragonboat: three processes each, and callers on the leader",
+  options: {
+    seconds: { text: "duration of one turn", default: 1.5 },
+    turns: { text: "turns of each library at each workload; 0 skips them", default: 3 },
+    failovers: { text: "number of leaders to kill, and to freeze; 0 skips them", default: 3 },
+  },
+  lists: {
+    loads: byPosition(WORKLOADS.map((load) => `${nameOf(load)} × ${load.inFlight}`)),
+  },
+  async run(report, note, { seconds = 0, turns = 0, failovers = 0 }, { loads = [] }) {
+    const workloads = WORKLOADS.filter((_, at) => loads.includes(at + 1));
+    const dir = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
+    try {
+      const all = [OURS, ...(await buildPeers(dir, note))];
+      report("load-average-before", loadavg()[0] ?? Number.NaN, "");
+      await bareFsync(report);
+      if (turns > 0 && workloads.length > 0) {
+        await withClusters(all, async (clusters) => {
+          await inTurns(clusters, 1, (cluster) => takeTurn(cluster, WARM_UP.load, WARM_UP.ms));
+          for (const load of workloads) {
+            const results = await inTurns(clusters, turns, (one) => takeTurn(one, load, 1_000 * seconds));
+            reportTurns(report, load, results);
+          }
+        });
+      }
+      if (failovers > 0) await compareFailovers(all, failovers, report);
+    } finally {
+      await rm(dir, { recursive: true, force: true });
+    }
+  },
+};
+
+/** If the peers cannot be built, notes the reason and returns none. */
+async function buildPeers(dir: string, note: (text: string) => void): Promise<Library[]> {
+  const cwd = join(projectRoot(), "bench", "libraries");
+  const file = join(dir, "peer");
+  try {
+    await go(cwd, "build", "-o", file, ".");
+    return PEERS.map((name) => ({ name, options: { program: { file, args: [name], cwd } } }));
+  } catch (error) {
+    note(`hashicorp/raft and dragonboat were not measured: ${whyGoFailed(error)}`);
+    return [];
+  }
+}
+
+function withClusters(
+  [first, ...rest]: readonly Library[],
+  work: (clusters: Clusters) => Promise<void>,
+  started: Clusters = new Map(),
+): Promise<void> {
+  if (first === undefined) return work(started);
+  return BenchCluster.with(3, first.options, (cluster) =>
+    withClusters(rest, work, new Map([...started, [first.name, cluster]])),
+  );
+}
+
+/** The speed of a machine drifts, so the libraries take short turns. Every second round reverses their order. */
+async function inTurns<Subject, Result>(
+  subjects: ReadonlyMap<string, Subject>,
+  turns: number,
+  step: (subject: Subject) => Promise<Result>,
+): Promise<Map<string, Result[]>> {
+  const order = [...subjects];
+  const results = new Map<string, Result[]>();
+  for (let turn = 0; turn < turns; turn += 1) {
+    for (const [library, subject] of order) {
+      results.set(library, [...(results.get(library) ?? []), await step(subject)]);
+    }
+    order.reverse();
+  }
+  return results;
+}
+
+async function takeTurn(cluster: BenchCluster, load: LoadSettings, ms: number): Promise<Turn> {
+  const leader = await cluster.leader();
+  const pids = [...cluster.nodes.values()].map(({ pid }) => pid);
+  const cpuSeconds = (): number => pids.reduce((sum: number, pid) => sum + cpuSecondsOf(pid), 0);
+  const cpuBefore = cpuSeconds();
+  const { ops, seconds, p50Ms, p99Ms, failures } = await measure(leader, load, ms);
+  for (const follower of cluster.others(leader)) await cluster.caughtUp(follower, leader);
+  await sleep(REST_MS);
+  return {
+    "ops-per-second": ops / seconds,
+    p50: p50Ms,
+    p99: p99Ms,
+    "cpu-per-op": (1e6 * (cpuSeconds() - cpuBefore)) / ops,
+    memory: Math.max(...pids.map((pid) => memoryOf(pid).anonymousBytes)) / MIB,
+    failures,
+  };
+}
+
+function reportTurns(report: Report, load: LoadSettings, results: ReadonlyMap<string, Turn[]>): void {
+  const name = nameOf(load);
+  const rateOf = (turns: readonly Turn[] = []): number => median(turns.map((turn) => turn["ops-per-second"]));
+  for (const [library, turns] of results) {
+    const params: Params = { library, inFlight: load.inFlight };
+    for (const { figure, unit } of FIGURES) {
+      report(`${name}-${figure}`, median(turns.map((turn) => turn[figure])), unit, params);
+    }
+    const failures = turns.reduce((sum, turn) => sum + turn.failures, 0);
+    report(`${name}-failures`, failures, "", params);
+    if (library === OURS.name) continue;
+    report(`${name}-speed-ratio`, rateOf(results.get(OURS.name)) / rateOf(turns), "x", params);
+  }
+}
+
+/** Each failover gets a new cluster. Otherwise, a vote can be lost on a connection to the former process of a restarted node. */
+async function compareFailovers(all: readonly Library[], failovers: number, report: Report): Promise<void> {
+  const byName = new Map(all.map(({ name, options }) => [name, options]));
+  for (const { name, signal } of FAULTS) {
+    const results = await inTurns(byName, failovers, (options) =>
+      BenchCluster.with(3, options, (cluster) => failOver(cluster, signal)),
+    );
+    for (const [library, times] of results) {
+      const tookMs = times.map(({ appliedMs }) => appliedMs);
+      const params: Params = { library, failovers };
+      report(`failover-${name}-min`, Math.min(...tookMs), "ms", params);
+      report(`failover-${name}-p50`, median(tookMs), "ms", params);
+      report(`failover-${name}-max`, Math.max(...tookMs), "ms", params);
+    }
+  }
+}
+
+function nameOf({ reads, bytes }: LoadSettings): string {
+  return reads ? "read" : `write-${bytes}`;
+}
