@@ -1,8 +1,13 @@
 // The built `raft-node/testing` entry point loads and runs in plain Node.js, without a test runner.
 
 import { spawnSync } from "node:child_process";
+import { copyFileSync, mkdirSync, symlinkSync } from "node:fs";
+import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
+import { temporaryFolder } from "../support/temporary-folder.js";
+
+const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
 const PROGRAM = `
 import { MemoryStorage, newHardState, newSnapshot } from "raft-node/core";
@@ -51,7 +56,7 @@ function run(program: string): Output {
 
 function node(...args: string[]): Output {
   const { stdout, stderr } = spawnSync(process.execPath, args, {
-    cwd: fileURLToPath(new URL("../..", import.meta.url)),
+    cwd: ROOT,
     env: { ...process.env, NODE_REDIRECT_WARNINGS: undefined },
     encoding: "utf8",
   });
@@ -95,7 +100,12 @@ test.each([
   ["in plain Node.js", []],
   ["in a separate realm, as under Jest", ["--no-experimental-require-module", "test/support/sandbox.cjs"]],
 ])("stateMachineContract finds two transactions %s", (_, flags) => {
-  expect(node(...flags, "test/testing/state-machine/two-transactions.cjs")).toEqual({
+  // The debugger skips node_modules, so the package must be there as it is for a user.
+  const project = temporaryFolder();
+  mkdirSync(join(project, "node_modules"));
+  symlinkSync(ROOT, join(project, "node_modules/raft-node"));
+  copyFileSync(join(ROOT, "test/testing/state-machine/two-transactions.cjs"), join(project, "main.cjs"));
+  expect(node("--preserve-symlinks", ...flags, join(project, "main.cjs"))).toEqual({
     stdout: expect.stringMatching(/^.*apply must store both in one transaction\n$/),
     stderr: "",
   });
