@@ -5,13 +5,13 @@ import { existsSync, mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { isDeepStrictEqual as equal } from "node:util";
-import type { StateMachine } from "../../raft/runtime/ports.js";
-import { isBytes } from "../../util/bytes.js";
+import type { Command, StateMachine } from "../../raft/runtime/ports.js";
+import { isBytes, sameBytes } from "../../util/bytes.js";
 import { tryAsync } from "../../util/try-async.js";
 import { collectBody } from "../memory-snapshots.js";
 
 export interface Subject {
-  readonly commands: readonly Buffer[];
+  readonly commands: readonly Uint8Array[];
   open(dir: string): StateMachine | Promise<StateMachine>;
   compare?(machine: StateMachine): unknown;
 }
@@ -21,6 +21,7 @@ export type State = Readonly<{ index: bigint; body: Buffer; view: unknown }>;
 
 /** The index after `count` commands. Index 1 is the bootstrap of a group. */
 export const indexAfter = (count: number): bigint => BigInt(count + 1);
+const toCommand = (data: Buffer, count: number): Command => ({ index: indexAfter(count), term: 2n, data });
 
 export class Bench {
   readonly root: string = mkdtempSync(join(tmpdir(), "raft-node-contract-"));
@@ -28,10 +29,12 @@ export class Bench {
   readonly dirs: Map<StateMachine, string> = new Map();
   readonly all: number;
   readonly half: number;
+  readonly #log: readonly Command[];
 
   constructor(private readonly subject: Subject) {
     this.all = subject.commands.length;
     this.half = Math.floor(this.all / 2);
+    this.#log = subject.commands.map((data, at) => toCommand(Buffer.from(data), at + 1));
   }
 
   /** Like a node, it does not create the folder of a new machine. */
@@ -64,18 +67,16 @@ export class Bench {
   }
 
   /** Applies the commands from `start` up to, but not including, `end` in one call, unless that returns early. */
-  async apply(machine: StateMachine, start: number, end: number, maxBytes = 2 ** 20): Promise<Buffer[]> {
+  async apply(machine: StateMachine, start: number, end: number, maxBytes = 2 ** 20): Promise<Uint8Array[]> {
     if (start >= end) return [];
-    const originals = this.subject.commands.slice(start, end);
-    const copies = originals.map((data) => Buffer.from(data));
-    const batch = copies.map((data, at) => ({ index: indexAfter(start + at + 1), term: 2n, data }));
-    const results = await machine.apply(batch, indexAfter(end), maxBytes);
-    assert(equal(copies, originals), "apply has modified a command's data, which the log shares: copy it");
+    const results = await machine.apply(this.#log.slice(start, end), indexAfter(end), maxBytes);
+    const isIntact = this.#log.every(({ data }, at) => sameBytes(data, this.subject.commands[at] ?? data));
+    assert(isIntact, "apply has modified a command's data, which the log shares: copy it");
     assert(Array.isArray(results) && results.every(isBytes), "apply must return an array of Uint8Arrays");
     const reached = start + results.length;
     const isExact = reached > start && reached <= end && machine.appliedIndex === indexAfter(reached);
     assert(isExact, "apply must return one result for each command, and set appliedIndex to the last");
-    const kept = results.map((result) => Buffer.from(result));
+    const kept = results.map((result) => new Uint8Array(result));
     return [...kept, ...(await this.apply(machine, reached, end, maxBytes))];
   }
 

@@ -33,7 +33,7 @@ export function stateMachineContract<M extends StateMachine>(
     throw new TypeError("commands must be an array of at least four Uint8Arrays");
   if (compare !== undefined && typeof compare !== "function")
     throw new TypeError("compare must be a function");
-  const subject = { open, commands: commands.map((data) => Buffer.from(data)), ...(compare && { compare }) };
+  const subject = { open, commands, ...(compare && { compare }) };
   return ALL_RULES.map(([name, rule], at) => {
     const check = (bench: Bench): Promise<void> =>
       rule(bench).catch(async (failure: unknown) => {

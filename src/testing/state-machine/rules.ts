@@ -93,9 +93,9 @@ export const RULES: Rules = {
 };
 
 /** Applies the commands one by one, and returns their results, and the views before the first and after each. */
-export async function history(bench: Bench): Promise<{ results: Buffer[]; views: unknown[] }> {
+export async function history(bench: Bench): Promise<{ results: Uint8Array[]; views: unknown[] }> {
   const machine = await bench.after(0);
-  const results: Buffer[] = [];
+  const results: Uint8Array[] = [];
   const views = [(await bench.stateOf(machine)).view];
   for (let count = 0; count < bench.all; count += 1) {
     results.push(...(await bench.apply(machine, count, count + 1)));
