@@ -51,7 +51,9 @@ test.each([
   ["a durable machine", defineDurableMachine(toggling)],
   ["a typed machine in memory", inMemory],
 ] as const)("%s passes", async (_, machine: Machine) => {
-  const { commands, entries } = await standalone(machine);
+  const { commands, entries, stateMachine } = await standalone(machine);
+  // An entry of a database is valid only at its index, and the contract puts the setup entry at index 2.
+  await stateMachine.apply([], 2n);
   for (const key of KEYS) await commands["toggle"]?.(key);
   const open = (dir: string): Promise<StateMachine> => openMachine(machine, { dir, logger: SILENT });
   for (const { run } of stateMachineContract(open, entries, recordsOf)) await run();
