@@ -11,7 +11,6 @@ export async function stepThrough(call: () => Promise<unknown>, onStep: () => vo
   // A static import would fail in a build of Node.js that has no inspector.
   const session = new (process.getBuiltinModule("node:inspector").Session)();
   const libraries = new Set<string>();
-  const end = process.uptime() + MAX_SECONDS;
   let steps = 0;
   session.on("Debugger.scriptParsed", ({ params }) => {
     if (LIBRARY.test(params.url)) libraries.add(params.scriptId);
@@ -27,6 +26,7 @@ export async function stepThrough(call: () => Promise<unknown>, onStep: () => vo
   });
   session.connect();
   session.post("Debugger.enable");
+  const end = process.uptime() + MAX_SECONDS;
   session.post("Debugger.pause");
   await call().finally(() => session.disconnect());
 }
