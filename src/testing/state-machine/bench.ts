@@ -84,7 +84,9 @@ export class Bench {
     const snapshot = await machine.snapshot();
     const body = await collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
     const index = machine.appliedIndex;
-    assert(snapshot.appliedIndex === index, "a snapshot must have its machine's appliedIndex, as a bigint");
+    const advice =
+      "a snapshot must have its machine's appliedIndex as a bigint, also after an apply without commands";
+    assert(snapshot.appliedIndex === index, advice);
     const { compare } = this.subject;
     return { index, body, view: compare === undefined ? body : structuredClone(await compare(machine)) };
   }
@@ -100,13 +102,18 @@ export async function advance(machine: StateMachine, index: bigint): Promise<voi
   assert(machine.appliedIndex >= index, "apply must advance to its second argument, also without commands");
 }
 
-/** Each chunk has twice the size of the one before, so that chunks end within records. */
-export async function restore(machine: StateMachine, { index, body }: State, firstSize = 1): Promise<void> {
+/** @param sizeAt returns the size of the chunk at an offset. By default, the sizes double, so that chunks end within records. */
+export async function restore(
+  machine: StateMachine,
+  { index, body }: State,
+  sizeAt: (offset: number) => number = (offset) => offset + 1,
+): Promise<void> {
   let read = 0;
   async function* chunks(): AsyncGenerator<Buffer> {
-    for (let size = firstSize; read < body.length; size *= 2) {
-      read += size;
-      yield Buffer.from(body.subarray(read - size, read));
+    while (read < body.length) {
+      const start = read;
+      read += sizeAt(start);
+      yield Buffer.from(body.subarray(start, read));
     }
   }
   await machine.restore(index, chunks());

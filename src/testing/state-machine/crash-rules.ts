@@ -11,6 +11,7 @@ import { stepThrough } from "./stepper.js";
 
 type Call = () => Promise<unknown>;
 
+const AHEAD = "durableIndex is ahead of the disk";
 const MISMATCH = "after a crash, the state does not match its index";
 const UNOPENED = "the machine cannot open its files after a crash. If it has a lock file, remove that";
 
@@ -23,7 +24,12 @@ export const CRASH_RULES: Rules = {
     const ends = [2, bench.half, bench.all];
     for (const [at, end] of ends.entries()) {
       const call: Call = () => bench.apply(machine, ends[at - 1] ?? 0, end);
+      const { durableIndex } = machine;
+      // The first copy is from before the call.
+      let loss = AHEAD;
       for await (const crashed of crashes(bench, machine, call)) {
+        assert(crashed.appliedIndex >= durableIndex, loss);
+        loss = "a crash during apply loses what was durable before: write atomically";
         await advance(crashed, indexAfter(0));
         const { index, view } = await bench.stateOf(crashed);
         const matches = equal(view, views[Number(index) - 1]);
@@ -63,7 +69,7 @@ async function* crashes(bench: Bench, machine: StateMachine, call: Call): AsyncG
   for (const image of [...images, last]) {
     const copy = writeImage(image, bench.root);
     const crashed = await bench.open(copy).catch(blame(UNOPENED));
-    assert(image !== last || crashed.appliedIndex >= durableIndex, "durableIndex is ahead of the disk");
+    assert(image !== last || crashed.appliedIndex >= durableIndex, AHEAD);
     yield crashed;
     await bench.close(crashed);
     rmSync(copy, { recursive: true });

@@ -1,19 +1,21 @@
 // Copies a folder that is in use, as `kill -9` would leave it.
 
 import fs from "node:fs";
-import { join } from "node:path";
+import { dirname, join, relative, resolve } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 
-/** The contents of each file by its relative path. A folder has none. */
-export type Image = ReadonlyMap<string, Buffer | undefined>;
+/** The bytes of a file, the relative target of a symbolic link, or undefined for a folder. */
+type Contents = Buffer | string | undefined;
+
+/** The contents of each entry by its relative path. */
+export type Image = ReadonlyMap<string, Contents>;
 
 const MAX_ATTEMPTS = 50;
 
 /** Returns `known`, the previous image, if nothing was written since, and undefined if the files do not come to rest. */
 export function readImage(dir: string, known: Image | undefined): Image | undefined {
-  const names = (): string[] =>
-    fs.existsSync(dir) ? fs.readdirSync(dir, { recursive: true, encoding: "utf8" }).sort() : [];
-  const isWritten = (name: string): boolean => fs.statSync(join(dir, name)).mtimeMs !== 0;
+  const names = (): string[] => (fs.existsSync(dir) ? namesIn(dir, "") : []);
+  const isWritten = (name: string): boolean => fs.lstatSync(join(dir, name)).mtimeMs !== 0;
   const read = (): Image => new Map(names().map((name) => [name, take(join(dir, name), known?.get(name))]));
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt += 1) {
     try {
@@ -30,17 +32,28 @@ export function readImage(dir: string, known: Image | undefined): Image | undefi
 
 export function writeImage(image: Image, root: string): string {
   const dir = fs.mkdtempSync(join(root, "image-"));
-  for (const [name, bytes] of image) {
-    if (bytes === undefined) fs.mkdirSync(join(dir, name));
-    else fs.writeFileSync(join(dir, name), bytes);
+  for (const [name, contents] of image) {
+    if (contents === undefined) fs.mkdirSync(join(dir, name));
+    else if (typeof contents === "string") fs.symlinkSync(contents, join(dir, name));
+    else fs.writeFileSync(join(dir, name), contents);
   }
   return dir;
 }
 
+/** A recursive `readdirSync` would follow links. */
+function namesIn(dir: string, folder: string): string[] {
+  return fs.readdirSync(join(dir, folder), { withFileTypes: true }).flatMap((entry) => {
+    const name = join(folder, entry.name);
+    return entry.isDirectory() ? [name, ...namesIn(dir, name)] : name;
+  });
+}
+
 /** An unchanged file shares its memory with the previous image. */
-function take(path: string, known: Buffer | undefined): Buffer | undefined {
+function take(path: string, known: Contents): Contents {
   // File times are too coarse to tell two writes apart, but that of any write differs from 0.
-  fs.utimesSync(path, 0, 0);
-  const bytes = fs.statSync(path).isFile() ? fs.readFileSync(path) : undefined;
-  return bytes !== undefined && known?.equals(bytes) ? known : bytes;
+  fs.lutimesSync(path, 0, 0);
+  const stats = fs.lstatSync(path);
+  if (stats.isSymbolicLink()) return relative(dirname(path), resolve(dirname(path), fs.readlinkSync(path)));
+  const bytes = stats.isFile() ? fs.readFileSync(path) : undefined;
+  return isDeepStrictEqual(bytes, known) ? known : bytes;
 }

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { isDeepStrictEqual as equal } from "node:util";
+import type { StateMachine } from "../../raft/runtime/ports.js";
 import { collectBody } from "../memory-snapshots.js";
 import { drainMicrotasks } from "../time/microtasks.js";
 import { advance, type Bench, blame, indexAfter, restore, type State } from "./bench.js";
@@ -10,6 +11,7 @@ import { settlesWithin } from "./real-time.js";
 export type Rules = Readonly<Record<string, (bench: Bench) => Promise<void>>>;
 
 const COMPARE = "If equal states can give different snapshots, pass `compare`";
+const BYTEWISE_BYTES = 2_048;
 const LATE_CHUNK_MS = 200;
 /** A machine may pin its state by letting other calls wait for `release`, so a snapshot waits only this long for them. */
 const BLOCKED_MS = 2_000;
@@ -59,20 +61,58 @@ export const RULES: Rules = {
   async "restore rebuilds the state from a snapshot, in any chunks"(bench) {
     const state = await bench.stateOf(await bench.after(bench.all));
     const loss = `data is missing from the snapshot, or restore drops it. ${COMPARE}`;
-    await expectRestored(bench, state, loss, state.body.length);
-    await expectRestored(bench, state, "restore must read all chunks, and a chunk can end within a record");
+    await expectRestored(bench, state, loss, () => state.body.length);
+    const cut = "restore must read all chunks, and a chunk can end within a record or a character";
+    await expectRestored(bench, state, cut, (offset) => (offset < BYTEWISE_BYTES ? 1 : offset));
   },
 
   async "restore replaces the old state, and stores its index"(bench) {
-    // The snapshot lacks half of the commands, as if later ones had undone them.
-    const state = await bench.stateOf(await bench.after(bench.half, indexAfter(bench.all + 1)));
-    const machine = await bench.after(bench.all);
-    await restore(machine, state).catch(blame("restore fails if there is an old state: delete all of it"));
-    assert(await bench.has(machine, state), "restore keeps a part of the old state: delete all of it");
+    // The snapshot lacks some of the commands, as if later ones had undone them.
+    for (const count of [bench.half, 0]) {
+      const state = await bench.stateOf(await bench.after(count, indexAfter(bench.all + 1)));
+      const machine = await bench.after(bench.all);
+      await restore(machine, state).catch(blame("restore fails if there is an old state: delete all of it"));
+      assert(await bench.has(machine, state), "restore keeps a part of the old state: delete all of it");
+      if (machine.inMemory === true) continue;
+      const reopened = await bench.open(await bench.close(machine));
+      assert(reopened.appliedIndex === state.index, "restore has not stored its index");
+      assert(await bench.has(reopened, state), "restore has stored its index, but not the state");
+    }
+  },
+
+  async "later commands have the same results after a restore or a restart"(bench) {
+    const results = (await history(bench)).results.slice(bench.half);
+    const continues = async (machine: StateMachine): Promise<boolean> =>
+      equal(await bench.apply(machine, bench.half, bench.all), results);
+    const original = await bench.after(bench.half);
+    const restored = await bench.open();
+    await restore(restored, await bench.stateOf(original));
+    assert(await continues(restored), "results depend on data that a snapshot lacks, such as request ids");
+    if (original.inMemory === true) return;
+    const reopened = await bench.open(await bench.close(original));
+    assert(await continues(reopened), "results depend on data that is not stored, such as request ids");
+    const state = await bench.stateOf(restored);
+    const isStored = await bench.has(await bench.open(await bench.close(restored)), state);
+    assert(isStored, "commands that follow a restore are not stored, as if they went to a replaced file");
+  },
+
+  async "a restore whose body throws stores no part of it under the new index"(bench) {
+    const { index, body } = await bench.stateOf(await bench.after(bench.all));
+    const machine = await bench.after(bench.half);
+    async function* interrupted(): AsyncGenerator<Buffer> {
+      yield body.subarray(0, body.length >> 1);
+      throw new Error("the node stops");
+    }
+    await assert.rejects(
+      machine.restore(index, interrupted()),
+      "restore must let an error of its body propagate",
+    );
     if (machine.inMemory === true) return;
     const reopened = await bench.open(await bench.close(machine));
-    assert(reopened.appliedIndex === state.index, "restore has not stored its index");
-    assert(await bench.has(reopened, state), "restore has stored its index, but not the state");
+    assert(
+      reopened.appliedIndex < index,
+      "restore or close has stored the index of a restore that has thrown",
+    );
   },
 
   async "a snapshot keeps its state while apply and restore run"(bench) {
@@ -86,7 +126,8 @@ export const RULES: Rules = {
       const written = collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
       // A restore may end the snapshots of the old state with an error, and the node then discards them.
       const kept = call === "apply" ? written : written.catch(() => undefined);
-      const [body] = await Promise.all([kept, change]).catch(blame(advice));
+      const failed = blame(`${call} has thrown, but must work while a snapshot is open`);
+      const [body] = await Promise.all([kept.catch(blame(advice)), change.catch(failed)]);
       if (body !== undefined) await expectRestored(bench, { ...state, body }, advice);
     }
   },
@@ -104,8 +145,13 @@ export async function history(bench: Bench): Promise<{ results: Uint8Array[]; vi
   return { results, views };
 }
 
-async function expectRestored(bench: Bench, state: State, advice: string, size?: number): Promise<void> {
+async function expectRestored(
+  bench: Bench,
+  state: State,
+  advice: string,
+  sizeAt?: (offset: number) => number,
+): Promise<void> {
   const machine = await bench.open();
-  await restore(machine, state, size).catch(blame(advice));
+  await restore(machine, state, sizeAt).catch(blame(advice));
   assert(await bench.has(machine, state), advice);
 }

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { type ContractCase, stateMachineContract } from "../../../src/testing.js";
 import { List, list } from "../machines.js";
-import { type Disk, HAS_SQLITE, jsonFile, lmdb, sqlite } from "./disks.js";
+import { type Disk, HAS_SQLITE, jsonFile, linkedFile, lmdb, rewrittenFile, sqlite } from "./disks.js";
 import { type Freedom, type Mistake, TallyMachine } from "./tally-machine.js";
 
 const COMMANDS = ["ab", "cd", "ab", "ef", "gh", "cd", "ij", "kl"].map((key) => Buffer.from(key));
@@ -34,6 +34,11 @@ const CAUSES: Readonly<Record<Mistake, string>> = {
   "restores only the first chunk": "restore has returned before the end of the body",
   "expects whole records in each chunk": "a chunk can end within a record",
   "keeps old rows in restore": "restore keeps a part of the old state",
+  "swallows an error of the body": "must let an error of its body propagate",
+  "stores the index of a restore that has thrown": "stored the index of a restore that has thrown",
+  "remembers commands only in memory": "results depend on data that a snapshot lacks",
+  "cannot apply beside a snapshot": "apply has thrown, but must work while a snapshot is open",
+  "stores nothing after a restore": "commands that follow a restore are not stored",
   "modifies a command": "apply has modified a command's data",
   "draws random numbers": "apply is not deterministic",
   "stores its rows before their index": "apply must store both in one transaction",
@@ -83,6 +88,20 @@ describe.each([
     "a machine that %s is told so",
     async (mistake) => expectOnly(CAUSES[mistake], await failuresWith(mistake, disk)),
   );
+});
+
+test("a machine that switches a link to its newest file passes", async () => {
+  expect(await failuresWith("does nothing unusual", linkedFile)).toEqual([]);
+});
+
+test("a machine that rewrites its file in place is told so", async () => {
+  expectOnly("loses what was durable before", await failuresWith("does nothing unusual", rewrittenFile));
+});
+
+test("old rows that a restore keeps are found although both halves have the same keys", async () => {
+  const open = (dir: string): TallyMachine => new TallyMachine(jsonFile(dir), "keeps old rows in restore");
+  const commands = [..."abab"].map((key) => Buffer.from(key));
+  expectOnly("keeps a part of the old state", await failuresOf(stateMachineContract(open, commands)));
 });
 
 test("a MemoryStateMachine passes", async () => {

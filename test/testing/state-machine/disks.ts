@@ -1,6 +1,15 @@
 // Ways to keep rows in a folder, behind one interface, so that one machine can run on each of them.
 
-import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { open } from "lmdb";
 
@@ -21,12 +30,41 @@ export function jsonFile(dir: string): Disk {
   return {
     rows,
     commit(changes) {
-      const next = [...new Map([...rows(), ...changes])].filter(([, value]) => value !== undefined);
-      writeFileSync(`${file}.new`, JSON.stringify(next));
+      writeFileSync(`${file}.new`, merged(rows(), changes));
       renameSync(`${file}.new`, file);
     },
     close() {},
   };
+}
+
+/** Writes each version to a new file, and switches a link to it. */
+export function linkedFile(dir: string): Disk {
+  mkdirSync(dir, { recursive: true });
+  const link = join(dir, "rows.json");
+  const { rows, close } = jsonFile(dir);
+  function commit(changes: ReadonlyMap<string, string | undefined>): void {
+    const version = join(dir, `version-${readdirSync(dir).length}`);
+    writeFileSync(version, merged(rows(), changes));
+    rmSync(`${link}.new`, { force: true });
+    symlinkSync(version, `${link}.new`);
+    renameSync(`${link}.new`, link);
+  }
+  return { rows, commit, close };
+}
+
+/** A crash between its two steps leaves no rows. */
+export function rewrittenFile(dir: string): Disk {
+  const { rows, commit, close } = jsonFile(dir);
+  function rewrite(changes: ReadonlyMap<string, string | undefined>): void {
+    const all = new Map([...rows(), ...changes]);
+    rmSync(join(dir, "rows.json"), { force: true });
+    commit(all);
+  }
+  return { rows, commit: rewrite, close };
+}
+
+function merged(rows: Rows, changes: ReadonlyMap<string, string | undefined>): string {
+  return JSON.stringify([...new Map([...rows, ...changes])].filter(([, value]) => value !== undefined));
 }
 
 export function lmdb(transaction: "transactionSync" | "childTransaction"): (dir: string) => Disk {

@@ -23,6 +23,11 @@ export type Mistake =
   | "restores only the first chunk"
   | "expects whole records in each chunk"
   | "keeps old rows in restore"
+  | "swallows an error of the body"
+  | "stores the index of a restore that has thrown"
+  | "remembers commands only in memory"
+  | "cannot apply beside a snapshot"
+  | "stores nothing after a restore"
   | "modifies a command"
   | "draws random numbers"
   | "stores its rows before their index"
@@ -44,6 +49,9 @@ export class TallyMachine implements StateMachine {
   #storedIndex: bigint;
   #rows: Rows;
   #released: Promise<void> | undefined;
+  #isPinned = false;
+  #wasRestored = false;
+  readonly #seen = new Set<string>();
 
   constructor(
     private readonly disk: Disk,
@@ -70,6 +78,7 @@ export class TallyMachine implements StateMachine {
   ): Promise<Uint8Array[]> {
     const { quirk } = this;
     if (quirk === "ignores an empty batch" && commands.length === 0) return [];
+    if (quirk === "cannot apply beside a snapshot" && this.#isPinned) throw new Error("the file is locked");
     await this.#released;
     const batch = quirk === "returns early" ? commands.slice(0, maxResultBytes) : commands;
     const results = batch.map(({ data }) => this.#count(data));
@@ -88,7 +97,10 @@ export class TallyMachine implements StateMachine {
     const source = (): Rows => (waits || this.quirk === "does not pin its snapshot" ? this.#rows : copy);
     const isReplaced = (): boolean =>
       this.quirk === "pins its snapshot only against apply" && rows !== this.#rows;
-    let release = (): void => {};
+    this.#isPinned = true;
+    let release = (): void => {
+      this.#isPinned = false;
+    };
     if (waits) this.#released = new Promise((resolve) => (release = resolve));
     return {
       appliedIndex: this.appliedIndex,
@@ -100,7 +112,12 @@ export class TallyMachine implements StateMachine {
   async restore(appliedIndex: bigint, body: AsyncIterable<Uint8Array>): Promise<void> {
     const { quirk } = this;
     await this.#released;
-    const restored = await this.#read(body);
+    const restored = await this.#read(body).catch(async (error: unknown) => {
+      if (quirk === "swallows an error of the body") return [];
+      if (quirk === "stores the index of a restore that has thrown")
+        await this.disk.commit(new Map([[INDEX, String(appliedIndex)]]));
+      throw error;
+    });
     this.#rows = new Map(quirk === "keeps old rows in restore" ? [...this.#rows, ...restored] : restored);
     this.appliedIndex = appliedIndex;
     const steps = [...this.#changes()].map((change) => new Map([change]));
@@ -110,6 +127,7 @@ export class TallyMachine implements StateMachine {
     if (quirk === "stores the index of a restore last, without 0 first") await this.#storeApart(steps);
     if (quirk === "never stores the index of a restore") await this.disk.commit(this.#changes());
     else if (!this.#lags) await this.#store();
+    this.#wasRestored = true;
   }
 
   async close(): Promise<void> {
@@ -130,7 +148,9 @@ export class TallyMachine implements StateMachine {
       Number(this.#rows.get(key) ?? 0) + (this.quirk === "draws random numbers" ? Math.random() : 1),
     );
     this.#rows.set(key, count);
-    return Buffer.from(count);
+    const isRepeated = this.quirk === "remembers commands only in memory" && this.#seen.has(key);
+    this.#seen.add(key);
+    return Buffer.from(isRepeated ? "repeated" : count);
   }
 
   #index(): Map<string, string> {
@@ -145,6 +165,7 @@ export class TallyMachine implements StateMachine {
 
   async #store(): Promise<void> {
     if (this.quirk === "stores nothing, and lacks inMemory") return;
+    if (this.quirk === "stores nothing after a restore" && this.#wasRestored) return;
     await this.disk.commit(new Map([...this.#changes(), ...this.#index()]));
     this.#storedIndex = this.appliedIndex;
   }
