@@ -1,7 +1,7 @@
 // A user's state machine may use every freedom of its contract, and a mistake in it is named.
 
-import { expect, test } from "vitest";
-import type { RaftNodeOptions } from "../../../src/raft/runtime/options.js";
+import { assert, expect, test } from "vitest";
+import { type RaftNodeOptions, SILENT } from "../../../src/raft/runtime/options.js";
 import type { Command, SnapshotSink, StateMachine } from "../../../src/raft/runtime/ports.js";
 import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { ManualClock, MemoryLog, MemoryNetwork, MemorySnapshots } from "../../../src/testing.js";
@@ -226,6 +226,38 @@ test("a machine without a durableIndex gets one warning, and its log is compacte
   expect(host.warnings).toEqual([expect.stringContaining("has no durableIndex")]);
   expect(host.log.storage.firstIndex()).toBeGreaterThan(10n);
   expect(await host.rowsAfterRestart()).toEqual(MANY_ROWS);
+});
+
+test("a machine whose durableIndex throws, and that has no snapshots, keeps its log and gets one error", async () => {
+  const host = new Host();
+  const fail = () => assert.fail("there is no file");
+  const machine = rowsWith({
+    inMemory: { value: false },
+    durableIndex: { get: fail },
+    snapshot: { value: fail },
+  });
+  const errors: string[] = [];
+  const logger = { ...SILENT, error: (_: object, message: string) => errors.push(message) };
+  const node = await host.start(machine, { compaction: COMPACTION, logger });
+  await host.write(node, [...MANY_ROWS, ...MANY_ROWS]);
+  expect(node.metrics.counters.snapshotFailures).toBeGreaterThan(1);
+  expect(errors).toEqual([expect.stringContaining("a snapshot could not be created")]);
+  expect(host.log.storage.firstIndex()).toBe(2n);
+});
+
+test("a stop saves a whole state although a compaction fails meanwhile", async () => {
+  const { host, node, machine } = await started();
+  await host.resultOf(node.takeSnapshot());
+  await host.write(node, ["d"]);
+  const { open, opened } = gate();
+  host.log.compact = () => opened.then(() => assert.fail("the disk is gone"));
+  const compacting = Promise.allSettled([node.compact()]);
+  await host.clock.settle();
+  const stopping = node.stop({ handOverMs: 0, saveMs: 1_000 });
+  await host.clock.settle();
+  open();
+  await host.resultOf(Promise.all([stopping, compacting]));
+  expect(host.snapshots.latest()?.metadata?.index).toBe(machine.appliedIndex);
 });
 
 test.each([20, "20"])(

@@ -212,7 +212,7 @@ export class Proposals {
     if (call === undefined) return;
     if (result === undefined) {
       const problem =
-        "the command has no result: unless it was skipped, the state machine's apply returned undefined for it instead of bytes";
+        "the command has no result: unless it was skipped, the state machine's apply returned undefined or null for it instead of bytes";
       call.reject(new RaftNodeError("outcomeUnknown", problem));
       return;
     }

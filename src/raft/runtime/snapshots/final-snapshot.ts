@@ -16,8 +16,8 @@ const queues = new WeakMap<Clock, PQueue>();
 
 export interface FinalSnapshotContext extends Pick<NodeContext, "clock" | "logger"> {
   readonly isQuarantined: boolean;
-  /** The first failure after the node has halted, such as that of the `apply` in flight. The state may be half changed. */
-  readonly lateFailure: Error | undefined;
+  /** The first failure of the state machine, also after the node has halted. The state may be half changed. */
+  readonly stateFailure: Error | undefined;
   readonly snapshotting: Pick<Snapshotting, "hasUnsavedCommands" | "takeFinal">;
 }
 
@@ -27,7 +27,7 @@ export async function saveFinalSnapshot(context: FinalSnapshotContext, timeoutMs
   if (context.isQuarantined || !snapshotting.hasUnsavedCommands) return;
   const untilMs = clock.nowMs() + timeoutMs;
   const requireWanted = (): void => {
-    if (context.lateFailure !== undefined) throw context.lateFailure;
+    if (context.stateFailure !== undefined) throw context.stateFailure;
     if (clock.nowMs() >= untilMs) throw new Error(`the snapshot was not complete within ${timeoutMs} ms`);
   };
   const queue = queues.get(clock) ?? new PQueue({ concurrency: MAX_CONCURRENT_SAVES });

@@ -20,7 +20,7 @@ const BUGS: readonly Bug[] = [
     name: "state saved after a failure during the stop",
     why: "the final snapshot holds half of a batch",
     breaks: "a state that has failed is not used again",
-    find: "if (context.lateFailure !== undefined) throw context.lateFailure;",
+    find: "if (context.stateFailure !== undefined) throw context.stateFailure;",
     replace: "",
   },
   {
