@@ -177,7 +177,8 @@ function addCommandsForAll(command: Command, output: Output): void {
     .description(
       "Set the membership to exactly these members in one step, by joint consensus if more than one voter changes. " +
         "Start new nodes with --join first. Members that are not listed are removed permanently. " +
-        "Where it applies to all of many groups, their replicas move to the listed nodes first.",
+        "Where it applies to all of many groups, their replicas move to the listed nodes first. " +
+        "In one group, it waits for a learner only until --deadline-ms.",
     )
     .addOption(waitOption())
     .addOption(shrinkOption())
@@ -200,7 +201,8 @@ function addCommandsForAll(command: Command, output: Output): void {
         operation: { type: "set", members: listed, shrink },
         joining: members,
         needsOneGroup: force || learners.length > 0,
-        inGroup: (client) => awaitingLearners(options, () => client.changeMembership(members, { force })),
+        inGroup: (client) =>
+          awaitingLearners(client, options, () => client.changeMembership(members, { force })),
       });
     });
   addOperationOptions(command.command("init"))

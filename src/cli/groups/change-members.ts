@@ -110,21 +110,26 @@ async function surveyUnknown(
 
 /**
  * Repeats a change while the leader calls a learner behind, for the shorter of --wait-ms and --deadline-ms. A leader that has just
- * taken over says that of every learner that has not responded to it yet.
+ * taken over says that of every learner that has not responded to it yet. It gives up if someone else changes the members, because
+ * a retry would undo that.
  */
 export async function awaitingLearners<T>(
-  { deadlineMs, waitMs = deadlineMs }: OperationOptions,
+  client: Pick<PlacementClient, "members">,
+  { deadlineMs, waitMs = deadlineMs }: Pick<OperationOptions, "deadlineMs" | "waitMs">,
   change: () => Promise<T>,
 ): Promise<T> {
   const untilMs = performance.now() + Math.min(waitMs, deadlineMs);
+  let indexAtFirst: bigint | undefined;
   for (;;) {
     try {
       return await change();
     } catch (error) {
       const isBehind = factsOfResponse(error)?.condition === "learnerBehind";
       if (!isBehind || performance.now() + RETRY_MS >= untilMs) throw error;
+      indexAtFirst ??= (await client.members()).index;
+      await delay(systemClock, RETRY_MS);
+      if ((await client.members()).index > indexAtFirst) throw error;
     }
-    await delay(systemClock, RETRY_MS);
   }
 }
 

@@ -127,7 +127,7 @@ export const MEMBER_REMEDIES = {
     see: "operate/troubleshooting.md#a-node-is-stuck",
     // No step starts a node at another address, so only a person can follow this.
     options: (former = "OLD-ADDRESS", current = "NEW-ADDRESS", outdated = "HOST:PORT") => [
-      option`start the voters that are down, if you can`,
+      option`${CHECK_AGAIN}, and start the voters that are down, if you can`,
       option`otherwise restart the moved node with its folder and its former settings at its old address ${former}, wait until ${run("member", "list", "--endpoints", outdated).text} shows ${current}, and then restart it at that new address`,
     ],
   },

@@ -3,7 +3,7 @@
 import { createClient } from "@connectrpc/connect";
 import { parseEndpoints } from "../../../client/endpoints.js";
 import { PlacementClient } from "../../../client/store/client.js";
-import { RaftHostService } from "../../../gen/service_pb.js";
+import { GroupState, RaftHostService } from "../../../gen/service_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { adviceOf, remedy } from "../../../raft/remedies/remedy.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
@@ -101,10 +101,14 @@ function groupSource(
   return { list, save, wasDeleted };
 }
 
-export function silentIn({ processes }: HostSurvey): Pick<GroupListing, keyof Silence> {
+export function silentIn({ processes, groups }: HostSurvey): Pick<GroupListing, keyof Silence> {
   const silent = processes.filter(({ metrics }) => metrics === undefined);
+  // Through a tunnel, a group can have members that the endpoint does not know, and that nobody has asked.
+  const running = groups.filter(({ state }) => state === GroupState.RUNNING);
+  const unasked = new Set(running.flatMap(({ voters, learners }) => [...voters, ...learners]));
+  for (const { id } of processes) unasked.delete(id);
   return {
-    unreachable: silent.flatMap(({ id }) => (id === 0n ? [] : id)),
+    unreachable: [...silent.flatMap(({ id }) => (id === 0n ? [] : id)), ...unasked],
     unreachableEndpoints: silent.flatMap(({ id, address }) => (id === 0n ? address : [])),
   };
 }

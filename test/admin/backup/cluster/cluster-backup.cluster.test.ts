@@ -195,19 +195,39 @@ test("a backup reports a node that goes silent while it is saved", async () => {
   expect(saved).toEqual({ unreachable: [0n], unreachableEndpoints: [second.at.address] });
 });
 
-test("through a tunnel, the groups of its node are saved, and other commands say what they need", async () => {
+/** Starts a cluster of which callers reach only the first node, as `tunnel:1`. */
+async function startBehindTunnel(
+  size: number,
+  prepare: (processes: Awaited<ReturnType<typeof startCluster>>) => Promise<unknown>,
+) {
   const { dial } = ConnectDialer.prototype;
   const dialled = vi.spyOn(ConnectDialer.prototype, "dial");
   onTestFinished(() => dialled.mockRestore());
-  const processes = await startCluster(2);
-  await Promise.all([create(processes, 1, ["one"]), create(processes.slice(1), 2, ["two"])]);
-  const [near = "", far = ""] = processes.map(({ at }) => at.address);
+  const processes = await startCluster(size);
+  await prepare(processes);
   const ofNodes = new Set(dialled.mock.contexts);
   const [closed] = await freePorts(1);
   dialled.mockImplementation(function (this: ConnectDialer, address) {
-    const fromOutside = address === "tunnel:1" ? near : `127.0.0.1:${closed}`;
+    const fromOutside = address === "tunnel:1" ? (processes[0]?.at.address ?? "") : `127.0.0.1:${closed}`;
     return dial.call(this, ofNodes.has(this) ? address : fromOutside);
   });
+  return processes;
+}
+
+test("through a tunnel, a backup reports the members that its node does not know", async () => {
+  await startBehindTunnel(3, (all) =>
+    Promise.all([create(all.slice(0, 2), 1, ["one"]), create(all.slice(1), 2, ["two"])]),
+  );
+  const file = join(temporaryFolder(), "backup");
+  const { lines } = await runInProcess("snapshot", "save", file, "--dry-run", "--json", "-e", "tunnel:1");
+  expect(JSON.parse(lines.join())).toMatchObject({ unreachable: ["3"] });
+});
+
+test("through a tunnel, the groups of its node are saved, and other commands say what they need", async () => {
+  const processes = await startBehindTunnel(2, (all) =>
+    Promise.all([create(all, 1, ["one"]), create(all.slice(1), 2, ["two"])]),
+  );
+  const [near = "", far = ""] = processes.map(({ at }) => at.address);
   const backup = join(temporaryFolder(), "backup");
   const needs = /needs the members' own addresses/;
   for (const [command, status, says] of [
@@ -235,6 +255,12 @@ test("through a tunnel, the groups of its node are saved, and other commands say
     ]);
   }
   expect(await restoredWords(backup)).toEqual([["one"]]);
+
+  // The only node that responds is not the one that moves.
+  await processes[1]?.host.close();
+  expect((await runInProcess("member", "update", "2", far, "--force", "-e", "tunnel:1")).notes).toMatch(
+    needs,
+  );
 });
 
 test("no group is saved from another cluster at the members' addresses", async () => {
