@@ -14,7 +14,14 @@ const MIN_SHARED_MEMBERS = 5;
 const KINDS = { class: "Class", interface: "Interface", type: "Type", function: "Function", enum: "Enum" };
 
 /** A user implements these, and so needs every type that their members name. */
-const PORTS = ["StateMachine", "StateMachineSnapshot", "DurableLog", "SnapshotStore", "PeerTransport"];
+const PORTS = [
+  "StateMachine",
+  "StateMachineSnapshot",
+  "StateContents",
+  "DurableLog",
+  "SnapshotStore",
+  "PeerTransport",
+];
 /** The section of `RaftNode` lists these members first, in this order. */
 const EVERYDAY_MEMBERS =
   `start initialize leaderKnown propose readIndex id isLeader leaderId leaderAddress membership addLearner promote

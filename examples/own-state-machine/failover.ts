@@ -11,7 +11,7 @@ export type Call = <T>(attempt: (client: PlacementClient) => Promise<T>) => Prom
 
 const ATTEMPT_MS = 3_000;
 const PAUSE_MS = 100;
-/** These codes are the service's verdict, which another node would repeat. */
+/** These codes are the service's verdict, which another node would repeat. A request that cannot be sent at all is retried in vain. */
 const FINAL_CODES = [Code.InvalidArgument, Code.NotFound, Code.AlreadyExists];
 
 export function connect(addresses: readonly string[], deadlineMs = 60_000): Call {
