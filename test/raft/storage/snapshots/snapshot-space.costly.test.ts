@@ -366,21 +366,26 @@ test("a released body must reserve space again if the state is now on disk", asy
   await expect(files.receive(descriptor)).rejects.toMatchObject({ code: "noSpace" });
 });
 
-test("installing a snapshot releases the reservation for its state", async () => {
-  const files = await SnapshotFiles.open(temporaryFolder(), {
-    keepFreeBytes: KEEP_BYTES,
-    freeBytes: async () => KEEP_BYTES + 2 * MAX_BYTES,
-    isStateOnDisk: () => true,
-  });
-  for (const index of [1n, 2n, 3n]) {
-    const descriptor = descriptorOf(`2-${index}`, MAX_BYTES);
-    const receiver = await files.receive(descriptor);
-    await receiver.write(0, new Uint8Array(MAX_BYTES));
-    await receiver.finish();
-    const data = toBinary(SnapshotDescriptorSchema, descriptor);
-    await files.install(newSnapshot(index, 2n, newConfState(), data));
-  }
-});
+test.each(["once", "twice"])(
+  "installing a snapshot that was sent %s releases the reservation for its state",
+  async (sent) => {
+    const files = await SnapshotFiles.open(temporaryFolder(), {
+      keepFreeBytes: KEEP_BYTES,
+      freeBytes: async () => KEEP_BYTES + 2 * MAX_BYTES,
+      isStateOnDisk: () => true,
+    });
+    for (const index of [1n, 2n, 3n]) {
+      const descriptor = descriptorOf(`2-${index}`, MAX_BYTES);
+      const receiver = await files.receive(descriptor);
+      await receiver.write(0, new Uint8Array(MAX_BYTES));
+      await receiver.finish();
+      const data = toBinary(SnapshotDescriptorSchema, descriptor);
+      const duplicate = sent === "twice" ? await files.receive(descriptor) : undefined;
+      await files.install(newSnapshot(index, 2n, newConfState(), data));
+      await duplicate?.finish();
+    }
+  },
+);
 
 test("partial files are evicted oldest first, and only if that frees enough space", async () => {
   const dir = temporaryFolder();
