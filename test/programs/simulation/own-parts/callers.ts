@@ -20,9 +20,12 @@ export class Callers {
     this.#writes += 1;
     const name = `w${this.#writes}`;
     const data = Buffer.from(name);
-    const hasSpace = log.space.state === "ok";
+    const essential = run.random.chance(0.1);
+    const hasSpace = log.space.state === "ok" || (essential && log.space.state === "full");
+    if (!hasSpace) machine.mustNotGrow.add(name);
     try {
-      const { index, result } = await node.propose(data, { deadlineMs: run.random.pick([20, 3_000, 3_000]) });
+      const deadlineMs = run.random.pick([20, 3_000, 3_000]);
+      const { index, result } = await node.propose(data, { deadlineMs, essential });
       const row = `${index}:${name}`;
       run.require(Buffer.from(result).toString() === row, "a result reaches its proposer", row);
       run.require(!machine.extendedRows.has(row), "a response waits for extendApply", row);

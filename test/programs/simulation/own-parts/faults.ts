@@ -48,6 +48,15 @@ const interruptSnapshot: Fault = (target) => {
   return node.takeSnapshot();
 };
 
+const interruptTransfer: Fault = (target) => {
+  setTrap(target.member, target, "receive");
+  return target.node.requestSnapshot();
+};
+
+const prolongApply: Fault = ({ machine }) => {
+  machine.isNextApplyLong = true;
+};
+
 /** The leader's snapshot may be installed while the node's own, older one is still being written. */
 const overtakeSnapshot: Fault = ({ run, node }) => {
   const interrupt = (): void => void run.clock.after(200, () => node.requestSnapshot().catch(() => {}));
@@ -98,6 +107,9 @@ export const FAULTS: readonly (readonly [name: string, weight: number, inject: F
   ["trap", 12, trap],
   ["failure during a stop", 4, failDuringStop],
   ["interrupted snapshot", 2, interruptSnapshot],
+  ["interrupted transfer", 2, interruptTransfer],
+  ["deleted snapshot", 1, ({ store }) => store.deleteLatest()],
+  ["prolonged apply", 1, prolongApply],
   ["overtaken snapshot", 2, overtakeSnapshot],
   ["slow final snapshot", 2, delayFinalSnapshot],
   ["crash", 1, ({ member }) => member.crash()],
@@ -105,7 +117,7 @@ export const FAULTS: readonly (readonly [name: string, weight: number, inject: F
   ["power cut", 1, ({ members }) => members.map((member) => member.crash())],
   ["failed state", 1, ({ machine }) => machine.failInBackground()],
   ["isolation", 2, isolate],
-  ["full disk", 1, fillDisk],
+  ["full disk", 2, fillDisk],
   ["changeMembership", 2, changeMembers],
   ["transferLeadership", 1, ({ node }) => node.transferLeadership(node.id)],
   ["requestSnapshot", 3, ({ node }) => node.requestSnapshot()],

@@ -27,6 +27,7 @@ export class Group {
     const { world } = this;
     const { random, scheduler, network } = world;
     network.conditions.lossProbability = random.pick([0, 0.02]);
+    network.conditions.lostAckProbability = random.pick([0, 0.5]);
     network.conditions.slowestMs = random.pick([5, 80]);
     void this.#repeat(300, () => this.#startNodes());
     void this.#repeat(random.pick([600, 1_200, 2_000]), () => this.#injectFault());

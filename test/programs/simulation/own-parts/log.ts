@@ -4,6 +4,7 @@ import type { LogIndex } from "../../../../src/raft/core/types.js";
 import type {
   LogWrite,
   MembershipRecord,
+  Snapshot,
   SpaceState,
   SpaceWatch,
 } from "../../../../src/raft/runtime/ports.js";
@@ -12,7 +13,7 @@ import { toError } from "../../../../src/util/thrown.js";
 import type { Run } from "./run.js";
 
 export class AwkwardLog extends MemoryLog {
-  readonly space: SpaceWatch & { state: SpaceState } = {
+  readonly space: { -readonly [Key in keyof SpaceWatch]: SpaceWatch[Key] } = {
     state: "ok",
     watch: (listener) => {
       const watch = this.run.hold("the watch of the space");
@@ -34,8 +35,15 @@ export class AwkwardLog extends MemoryLog {
     this.held = true;
   }
 
+  /** A log need not report it. */
+  override get installedSnapshot(): Snapshot | undefined {
+    return this.run.random.chance(0.5) ? super.installedSnapshot : undefined;
+  }
+
   setSpace(state: SpaceState): void {
     this.space.state = state;
+    this.space.isLogLarge = this.run.random.chance(0.3);
+    this.space.isLogNearLimit = this.space.isLogLarge && this.run.random.chance(0.5);
     this.#spaceChanged(state);
   }
 

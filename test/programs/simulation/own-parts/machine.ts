@@ -1,7 +1,7 @@
 // A state machine that chooses among the freedoms of `StateMachine` anew in each call, and asserts the promises of that interface.
 
 import type { LogIndex } from "../../../../src/raft/core/types.js";
-import { invalid } from "../../../../src/raft/runtime/errors.js";
+import { invalid, RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type {
   AppendPosition,
   Command,
@@ -10,6 +10,7 @@ import type {
   StateMachine,
   StateMachineSnapshot,
 } from "../../../../src/raft/runtime/ports.js";
+import { crc32 } from "../../../../src/util/checksum.js";
 import { decodeRows, type State } from "./judge.js";
 import { MachineState, type StateDisk } from "./machine-state.js";
 import { InjectedFault, type Run } from "./run.js";
@@ -18,12 +19,22 @@ import { listContents, PINNED_VIEW, pinSnapshot } from "./views.js";
 type Results = readonly Uint8Array[];
 
 const IN_ORDER = "all nodes apply the same commands, once and in order";
+const UNUSED_BY_BARE_NODE = ["stateOwner", "setStateOwner", "commandFormats", "isWatched"] as const;
+/** Beyond the default of `hangTimeoutMs`. */
+const LONG_APPLY_SECONDS = 6;
 
 export class AwkwardMachine implements StateMachine {
   readonly state: MachineState;
   readonly inMemory: boolean;
   readonly usesEvaluateHook: boolean;
+  readonly evaluatesWhenFull: boolean;
   readonly reuseRestoreBuffer: boolean;
+  applyProgress = 0;
+  changeChecksum: number | undefined;
+  /** Makes the next asynchronous `apply` outlast `hangTimeoutMs`. */
+  isNextApplyLong = false;
+  /** The commands that were proposed while the disk was full, and are not essential. */
+  readonly mustNotGrow = new Set<string>();
   /** The rows whose proposers must wait for a task of `extendApply`. */
   readonly extendedRows = new Set<string>();
   #reportFailure: ((error: Error) => void) | undefined;
@@ -36,7 +47,11 @@ export class AwkwardMachine implements StateMachine {
     this.state = new MachineState(run, disk);
     this.inMemory = disk.kind === "memory";
     this.usesEvaluateHook = run.random.chance(0.5);
+    this.evaluatesWhenFull = run.random.chance(0.5);
     this.reuseRestoreBuffer = run.random.chance(0.5);
+    this.changeChecksum = run.random.chance(0.8) ? run.random.int(0, 2 ** 32) : undefined;
+    for (const name of UNUSED_BY_BARE_NODE)
+      Object.defineProperty(this, name, { get: () => run.require(false, `a bare node ignores ${name}`) });
     if (disk.kind === "unreported") Object.defineProperty(this, "durableIndex", { value: undefined });
   }
 
@@ -66,6 +81,8 @@ export class AwkwardMachine implements StateMachine {
         "data does not change during apply",
       );
       state.commit(next, IN_ORDER);
+      if (this.changeChecksum !== undefined)
+        for (const row of rows) this.changeChecksum += crc32(Buffer.from(row));
       if (rows.length > 0 && run.random.chance(0.1)) this.#extend(rows);
       return rows.map((row) => Buffer.from(row));
     };
@@ -75,6 +92,7 @@ export class AwkwardMachine implements StateMachine {
     }
     const work = async (): Promise<Results> => {
       if (run.random.chance(0.5)) state.current = { ...state.current, rows: next.rows };
+      if (this.isNextApplyLong) await this.#workLong();
       await run.step("apply");
       return finish();
     };
@@ -88,7 +106,7 @@ export class AwkwardMachine implements StateMachine {
   }
 
   /** Adds the position to the command, so that `apply` can compare it with that of the entry. */
-  evaluate(command: Uint8Array, { index, term }: AppendPosition): Uint8Array | Promise<void> {
+  evaluate(command: Uint8Array, { index, term, mustNotGrow }: AppendPosition): Uint8Array | Promise<void> {
     const { run } = this;
     run.called("machine", `evaluate at ${index}`);
     run.require(run.node?.isLeader === true, "evaluate runs on the leader");
@@ -96,11 +114,19 @@ export class AwkwardMachine implements StateMachine {
       this.log.storage.term(this.appliedIndex) === term,
       "evaluate follows all entries of earlier terms",
     );
+    const name = Buffer.from(command).toString();
+    run.require(mustNotGrow === this.mustNotGrow.has(name), "mustNotGrow tells of a full disk", name);
+    run.require(!mustNotGrow || this.evaluatesWhenFull, "only evaluatesWhenFull passes a full disk", name);
     if (run.random.chance(0.1)) return run.pause();
-    return Buffer.from(`${Buffer.from(command)}@${index}/${term}`);
+    if (mustNotGrow) {
+      run.world.judge.count("evaluation on a full disk");
+      throw new RaftNodeError("noSpace", "the command adds a row");
+    }
+    return Buffer.from(`${name}@${index}/${term}`);
   }
 
   snapshot(): Promise<StateMachineSnapshot> {
+    this.run.owesSnapshot = false;
     return this.state.alone("snapshot", async () => {
       await this.run.step("snapshot");
       return pinSnapshot(this.run, this.state);
@@ -194,6 +220,21 @@ export class AwkwardMachine implements StateMachine {
     const [name, position = `${index}/${term}`] = Buffer.from(data).toString().split("@");
     this.run.require(position === `${index}/${term}`, "evaluate gets the position of the entry");
     return `${index}:${name}`;
+  }
+
+  async #workLong(): Promise<void> {
+    const { run } = this;
+    const progresses = run.random.chance(0.5);
+    this.isNextApplyLong = false;
+    for (let second = 0; second < LONG_APPLY_SECONDS; second += 1) {
+      if (progresses) this.applyProgress += 1;
+      await run.sleep(1_000);
+    }
+    if (run.node?.status().state !== "running") return;
+    const kind = run.node.impairment?.kind;
+    if (progresses) run.require(kind !== "applyHangs", "an apply that progresses does not hang");
+    else run.require(kind !== undefined, "an apply without progress is reported");
+    run.world.judge.count(progresses ? "long apply" : "hanging apply");
   }
 
   #extend(rows: readonly string[]): void {

@@ -26,6 +26,7 @@ export interface Parts {
   readonly run: Run;
   readonly log: AwkwardLog;
   readonly machine: AwkwardMachine;
+  readonly store: AwkwardStore;
 }
 
 export class Member {
@@ -59,8 +60,9 @@ export class Member {
     const recoverableIndex = (): LogIndex => this.#recoverableIndex;
     const log = new AwkwardLog(run, { members: this.founders, recoverFrom: this.#lastLog }, recoverableIndex);
     const machine = new AwkwardMachine(run, this.#stateDisk, log);
+    const store = new AwkwardStore(run, this.#snapshots, log, recoverableIndex);
     this.#lastLog = log;
-    this.parts = { run, log, machine };
+    this.parts = { run, log, machine, store };
     run.note(`starts with its state (${this.#stateDisk.kind}) at ${machine.appliedIndex}`);
     // A fault can be set before the recovery begins.
     await run.pause();
@@ -69,7 +71,7 @@ export class Member {
         ...this.#settings(run),
         log,
         stateMachine: machine,
-        snapshots: new AwkwardStore(run, this.#snapshots, log, recoverableIndex),
+        snapshots: store,
         transport: (inbox) => awkwardTransport(run, inbox, this.#snapshots),
       });
       this.#watch(run, run.node);
@@ -158,6 +160,7 @@ export class Member {
       clock,
       logger: loggerOf(run),
       randomInt: (min, max) => random.int(min, max),
+      isAwaited: () => random.chance(0.5),
       leaseReads: this.world.leaseReads,
       liveness: this.world.sleeps ? this.#liveness(run) : undefined,
       compaction: { keepEntries, afterEntries: keepEntries + random.int(1, 20), snapshots },

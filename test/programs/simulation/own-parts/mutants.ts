@@ -60,6 +60,13 @@ const BUGS: readonly Bug[] = [
     find: "if (snapshotPosition(snapshot).index < (this.#latest?.metadata?.index ?? 0n)) return;",
     replace: "",
   },
+  {
+    name: "latest snapshot released",
+    why: "a store removes its only snapshot when the leader sends it twice",
+    breaks: "release does not name the latest snapshot",
+    find: "const needed = [accepted, snapshots.latest()];",
+    replace: "const needed = [accepted];",
+  },
 ];
 
 export const OWN_PARTS_MUTANTS = BUGS.map((bug) => ({

@@ -9,7 +9,7 @@ import type { World } from "./world.js";
 
 export const FALLIBLE_STEPS = [
   ...(["apply", "extendApply", "restore", "snapshot", "write", "contents", "clear", "compactFile"] as const),
-  ...(["append", "create", "install", "openRead", "read", "removeBefore", "close"] as const),
+  ...(["append", "create", "receive", "install", "openRead", "read", "removeBefore", "close"] as const),
 ] as const;
 
 export type Step = (typeof FALLIBLE_STEPS)[number];
@@ -48,6 +48,8 @@ export class Run {
   node: RaftNode | undefined;
   /** True from the turn after the `fatal` event. */
   hasFailed = false;
+  /** True from the report of a missing snapshot until the node pins its state. */
+  owesSnapshot = false;
   /** From this time on, a stop may have given up waiting for a part. */
   overdueFromMs = Number.POSITIVE_INFINITY;
   readonly #slowestMs: number;
@@ -103,12 +105,12 @@ export class Run {
     const ms = hangs
       ? this.random.between(500, 3_000)
       : this.random.skewed(0, hasFaults ? this.#slowestMs : 2);
-    return this.#sleep(ms);
+    return this.sleep(ms);
   }
 
   /** Resolves when no part has a call in flight. */
   async settle(): Promise<void> {
-    do await this.#sleep(SETTLE_POLL_MS);
+    do await this.sleep(SETTLE_POLL_MS);
     while (this.#sleepers > 0);
   }
 
@@ -119,7 +121,7 @@ export class Run {
     if (trap?.interrupt !== undefined) this.clock.soon(trap.interrupt);
     await this.pause();
     if (trap === undefined) return;
-    await this.#sleep(trap.delayMs ?? INTERRUPT_MS);
+    await this.sleep(trap.delayMs ?? INTERRUPT_MS);
     if (!trap.fails) return;
     this.note(`${step} fails`);
     this.world.judge.count(`failed ${step}`);
@@ -135,7 +137,7 @@ export class Run {
     await this.step("close");
   }
 
-  async #sleep(ms: number): Promise<void> {
+  async sleep(ms: number): Promise<void> {
     this.#sleepers += 1;
     await new Promise<void>((resolve) => this.clock.after(ms, resolve));
     this.#sleepers -= 1;

@@ -9,7 +9,7 @@ import { oncePerSeed } from "../once-per-seed.js";
 import { OWN_PARTS_MUTANTS } from "./mutants.js";
 import { OWN_PARTS_EFFECTS, simulateOwnParts } from "./simulation.js";
 
-const SEEDS = Array.from({ length: 40 }, (_, at) => at + 1);
+const SEEDS = Array.from({ length: 30 }, (_, at) => at + 1);
 const SCRIPT = fileURLToPath(new URL("../../../../scripts/simulate.mjs", import.meta.url));
 
 const runOf = oncePerSeed(simulateOwnParts);

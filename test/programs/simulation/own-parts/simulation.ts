@@ -15,6 +15,7 @@ export const OWN_PARTS_EFFECTS = [
   ...["failed state", "crash", "stop", "overdue stop", "start of a removed node", "restore", "compact"],
   ...["write", "write while asleep", "read", "backup", "changeMembership", "transferLeadership"],
   ...["requestSnapshot", "rebuildState", "compareStates", "takeSnapshot", "compactLog"],
+  ...["long apply", "hanging apply", "evaluation on a full disk", "missing snapshot", "release"],
 ];
 
 const RECOVERY_MS = 60_000;

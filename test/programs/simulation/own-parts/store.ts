@@ -1,5 +1,5 @@
 // A snapshot store whose calls are slow or fail, and whose reads are short. It asserts the promises of `SnapshotStore`. The
-// simulated transport bypasses it, so all calls come from the node.
+// simulated transport uses its disk directly, so all calls come from the node.
 
 import { snapshotPosition } from "../../../../src/raft/core/messages.js";
 import type { LogIndex } from "../../../../src/raft/core/types.js";
@@ -14,22 +14,44 @@ import type {
   SnapshotSink,
   SnapshotStore,
 } from "../../../../src/raft/runtime/ports.js";
+import { descriptorOf } from "../../../../src/raft/runtime/snapshots/snapshot-bodies.js";
 import type { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import { decodeRows } from "./judge.js";
 import type { Run } from "./run.js";
 
 export class AwkwardStore implements SnapshotStore {
+  readonly #unopened = new Set<string>();
   #isCreating = false;
+  #deleted: Snapshot | undefined;
+  #withdrawn: Snapshot | undefined;
 
   constructor(
     private readonly run: Run,
     private readonly disk: MemorySnapshots,
     private readonly log: DurableLog,
     private readonly recoverableIndex: () => LogIndex,
-  ) {}
+  ) {
+    disk.beforeWrite = () => run.step("receive");
+  }
 
   latest(): Snapshot | undefined {
-    return this.disk.latest();
+    const latest = this.disk.latest();
+    return latest === this.#withdrawn ? undefined : latest;
+  }
+
+  /** The snapshot is back at the next start, because its loss could excuse lost writes. */
+  deleteLatest(): void {
+    this.#deleted = this.disk.latest();
+  }
+
+  isLatestMissing(): boolean {
+    const { run } = this;
+    if (this.#deleted === undefined || this.#deleted !== this.disk.latest()) return false;
+    run.require(!run.owesSnapshot, "a node takes a snapshot in place of a missing one");
+    run.owesSnapshot = true;
+    run.world.judge.count("missing snapshot");
+    this.#withdrawn = this.#deleted;
+    return true;
   }
 
   async create(
@@ -69,6 +91,7 @@ export class AwkwardStore implements SnapshotStore {
     const { run } = this;
     run.called("store", `openRead ${snapshotId}`);
     const body = await this.disk.openRead(snapshotId);
+    this.#unopened.delete(snapshotId);
     await run.step("openRead");
     const reader = run.hold("a reader");
     return {
@@ -91,13 +114,24 @@ export class AwkwardStore implements SnapshotStore {
   }
 
   async receive(descriptor: SnapshotDescriptor): Promise<SnapshotReceiver> {
-    await this.run.pause();
+    await this.run.step("receive");
     return this.disk.receive(descriptor);
+  }
+
+  release(snapshotId: string): void {
+    const { run, disk } = this;
+    run.called("store", `release ${snapshotId}`);
+    run.world.judge.count("release");
+    const latest = disk.latest();
+    const isLatest = latest !== undefined && descriptorOf(latest).snapshotId === snapshotId;
+    run.require(!isLatest, "release does not name the latest snapshot");
+    if (run.process.alive && !this.#unopened.has(snapshotId)) disk.bodies.delete(snapshotId);
   }
 
   async install(snapshot: Snapshot): Promise<void> {
     const { run } = this;
     run.called("store", `install ${snapshotPosition(snapshot).index}`);
+    this.#unopened.add(descriptorOf(snapshot).snapshotId);
     await run.step("install");
     await this.#keepingNewest(() => this.disk.install(snapshot));
     await run.pause();
@@ -133,7 +167,7 @@ export class AwkwardStore implements SnapshotStore {
 
   /** `MemorySnapshots` is a part that users get too. */
   async #keepingNewest<T>(change: () => Promise<T>): Promise<T> {
-    const latestIndex = (): LogIndex => this.latest()?.metadata?.index ?? 0n;
+    const latestIndex = (): LogIndex => this.disk.latest()?.metadata?.index ?? 0n;
     const before = latestIndex();
     const result = await change();
     this.run.require(latestIndex() >= before, "an older snapshot does not become the latest");
