@@ -67,7 +67,7 @@ async function* crashes(bench: Bench, machine: StateMachine, call: Call): AsyncG
   const { durableIndex } = machine;
   const last = readImage(dir, undefined) ?? assert.fail("the files cannot be read, or never come to rest");
   for (const image of [...images, last]) {
-    const copy = writeImage(image, bench.root);
+    const copy = writeImage(image, dir, bench.root);
     const crashed = await bench.open(copy).catch(blame(UNOPENED));
     assert(image !== last || crashed.appliedIndex >= durableIndex, AHEAD);
     yield crashed;

@@ -1,10 +1,10 @@
 // Copies a folder that is in use, as `kill -9` would leave it.
 
 import fs from "node:fs";
-import { dirname, join, relative, resolve } from "node:path";
+import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 
-/** The bytes of a file, the relative target of a symbolic link, or undefined for a folder. */
+/** The bytes of a file, the target of a symbolic link, or undefined for a folder. */
 type Contents = Buffer | string | undefined;
 
 /** The contents of each entry by its relative path. */
@@ -30,11 +30,16 @@ export function readImage(dir: string, known: Image | undefined): Image | undefi
   return undefined;
 }
 
-export function writeImage(image: Image, root: string): string {
+/** Links into the folder `source` lead into the copy. */
+export function writeImage(image: Image, source: string, root: string): string {
   const dir = fs.mkdtempSync(join(root, "image-"));
   for (const [name, contents] of image) {
     if (contents === undefined) fs.mkdirSync(join(dir, name));
-    else if (typeof contents === "string") fs.symlinkSync(contents, join(dir, name));
+    else if (typeof contents === "string")
+      fs.symlinkSync(
+        contents.replace(source, () => dir),
+        join(dir, name),
+      );
     else fs.writeFileSync(join(dir, name), contents);
   }
   return dir;
@@ -53,7 +58,7 @@ function take(path: string, known: Contents): Contents {
   // File times are too coarse to tell two writes apart, but that of any write differs from 0.
   fs.lutimesSync(path, 0, 0);
   const stats = fs.lstatSync(path);
-  if (stats.isSymbolicLink()) return relative(dirname(path), resolve(dirname(path), fs.readlinkSync(path)));
+  if (stats.isSymbolicLink()) return fs.readlinkSync(path);
   const bytes = stats.isFile() ? fs.readFileSync(path) : undefined;
   return isDeepStrictEqual(bytes, known) ? known : bytes;
 }

@@ -108,7 +108,10 @@ export const RULES: Rules = {
       "restore must let an error of its body propagate",
     );
     if (machine.inMemory === true) return;
-    const reopened = await bench.open(await bench.close(machine));
+    const dir = bench.dirs.get(machine);
+    // It may report the failed restore again.
+    await bench.close(machine).catch(() => {});
+    const reopened = await bench.open(dir);
     assert(
       reopened.appliedIndex < index,
       "restore or close has stored the index of a restore that has thrown",
