@@ -92,18 +92,21 @@ test("a logger that throws does not affect the node", async () => {
   expect((await broken.node.fatal).message).toContain("this state machine is broken");
 });
 
-test("a write names a result that is not bytes, on the leader and on a follower", async () => {
+test.each([
+  ["a string", "done", "apply returned a string as its result"],
+  ["an ArrayBuffer", new TextEncoder().encode("done").buffer, "done"],
+])("the leader and a follower treat %s as a result alike", async (_, result, said) => {
   class Untyped extends TextStateMachine {
     override apply(commands: readonly Command[], appliedIndex: bigint): readonly Uint8Array[] {
       super.apply(commands, appliedIndex);
-      return commands.map(() => "done" as never);
+      return commands.map(() => result as never);
     }
   }
   const members = await addressesFor(2);
   const options = { ...quickOptions(members), stateMachine: () => new Untyped() };
   const replicas = await Promise.all(members.map((at) => startNode(at, options)));
   for (const replica of replicas)
-    await expect(replica.write("word")).rejects.toThrow("apply returned a string as its result");
+    expect(await replica.write("word").then((written) => `${written.result}`, String)).toContain(said);
 });
 
 test("writes with an idempotency key get one warning, because each is applied", async () => {

@@ -7,9 +7,9 @@ import { shown } from "../../util/shown.js";
 /** @throws RaftNodeError `outcomeUnknown` if the result is not bytes */
 export function requireBytes(applied: ProposeResult): ProposeResult {
   const result: unknown = applied.result;
-  // Protobuf also takes an ArrayBuffer or an array of bytes, and omits an empty string.
-  if (ArrayBuffer.isView(result) || result instanceof ArrayBuffer || Array.isArray(result) || result === "")
-    return applied;
+  // Protobuf also encodes an array of bytes, and omits an empty string.
+  if (ArrayBuffer.isView(result) || Array.isArray(result) || result === "") return applied;
+  if (result instanceof ArrayBuffer) return { ...applied, result: new Uint8Array(result) };
   // A string is the user's data, and may be large.
   const got = typeof result === "string" ? "a string" : shown(result);
   throw new RaftNodeError(
