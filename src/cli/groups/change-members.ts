@@ -128,7 +128,12 @@ export async function awaitingLearners<T>(
       if (!isBehind || performance.now() + RETRY_MS >= untilMs) throw error;
       indexAtFirst ??= (await client.members()).index;
       await delay(systemClock, RETRY_MS);
-      if ((await client.members()).index > indexAtFirst) throw error;
+      if ((await client.members()).index > indexAtFirst)
+        throw new CommandError(
+          ExitStatus.failed,
+          "the members have changed while this command waited for a learner: check `member list` before you repeat it",
+          "membershipRefused",
+        );
     }
   }
 }
