@@ -114,7 +114,11 @@ class Store {
     return this.changes
       .filter(({ revision, key }) => revision >= from && isMeant(key))
       .filter(({ value }) => !filters.includes(value === undefined ? NODELETE : NOPUT))
-      .map(({ revision, key, value, previous }) => `${revision} ${key}=${value} ${prevKv ? previous : ""}`);
+      .map(({ revision, key, value, previous }) => {
+        // As in etcd, a compaction removes the value that its own revision has replaced.
+        const kept = revision > this.kept ? previous : undefined;
+        return `${revision} ${key}=${value} ${prevKv ? kept : ""}`;
+      });
   }
 }
 
