@@ -1,14 +1,15 @@
-// Data folders of typed machines, as released versions wrote them: node 1 of the cluster "typed", with a clock in 2200.
+// Data folders and backups, as released versions wrote them: node 1 of the cluster "typed", with a clock in 2200.
 
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
-/** Returns a copy of a folder that the last version with this format wrote. */
-export function releasedFolder(format: 1 | 2 | 3 | 4 | 5, name: string): string {
+/** Returns a copy of a folder that this version wrote, or the last version with this machine format. */
+export function releasedFolder(release: 1 | 2 | 3 | 4 | 5 | "0.13.0", name: string): string {
   const root = temporaryFolder();
-  const archive = readFileSync(new URL(`typed-format-${format}.json.gz`, import.meta.url));
+  const file = typeof release === "number" ? `typed-format-${release}` : `version-${release}`;
+  const archive = readFileSync(new URL(`${file}.json.gz`, import.meta.url));
   for (const [path, content] of Object.entries<string>(JSON.parse(String(gunzipSync(archive))))) {
     mkdirSync(dirname(join(root, path)), { recursive: true });
     writeFileSync(join(root, path), content, "base64");

@@ -1,0 +1,173 @@
+// Opens the folders and backups that version 0.13.0 wrote for every kind of machine. Each node saved its backup, took one more
+// write, and was then copied while it ran, as if it had been killed.
+//
+// Each typed machine and group has three deposits for "ada": 1 with the key "first", 2 without a key, and after the backup 4 with
+// the key "last". The database also has `OLD_ROWS`.
+
+import { join } from "node:path";
+import { describe, expect, test } from "vitest";
+import { z } from "zod";
+import {
+  defineDatabase,
+  defineDurableMachine,
+  defineMachine,
+  type Replica,
+  restoreBackup,
+  restoreClusterBackup,
+  type Table,
+  table,
+} from "../../../src/index.js";
+import { startStore } from "../../store/cluster.js";
+import { clientOf } from "../../support/client.js";
+import { ANY_PORT, quickOptions, startHost, startNode, startWords } from "../../support/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { releasedFolder } from "./released-folders.js";
+
+const { members: _, callBudget, tickIntervalMs, ...QUIET } = quickOptions([ANY_PORT]);
+const GROUP = { callBudget, tickIntervalMs };
+
+const input = z.object({ name: z.string(), amount: z.number() });
+type Balances = { readonly balances: Table<string, number> };
+
+function deposit({ balances }: Balances, { name, amount }: z.infer<typeof input>): number {
+  const balance = (balances.get(name) ?? 0) + amount;
+  balances.put(name, balance);
+  return balance;
+}
+
+const memory = defineMachine({
+  initial: () => ({ balances: new Map<string, number>() }),
+  commands: {
+    deposit: {
+      input,
+      apply({ balances }, { name, amount }) {
+        const balance = (balances.get(name) ?? 0) + amount;
+        balances.set(name, balance);
+        return balance;
+      },
+    },
+  },
+  queries: { balance: ({ balances }, name: string) => balances.get(name) },
+});
+
+const durable = defineDurableMachine({
+  tables: { balances: table<string, number>() },
+  commands: { deposit: { input, apply: deposit } },
+  queries: { balance: ({ balances }, name: string) => balances.get(name) },
+});
+
+/** Only the rows "listed" and "valid" are sound. The index of `users` was declared after its rows had been written. */
+const OLD_ROWS = {
+  tasks: {
+    listed: { tenant: "a", dueAt: 1 },
+    missing: { tenant: "a" },
+    nan: { tenant: "a", dueAt: Number.NaN },
+    null: { tenant: "a", dueAt: null },
+    object: { tenant: "a", dueAt: { day: 1 } },
+  },
+  cars: { listed: { constructor: "Lotus" }, missing: {} },
+  keys: { one: { hash: Buffer.from("hash") }, two: { hash: Buffer.from("hash") } },
+  users: { one: { email: "ada@example.com" }, two: { email: "ada@example.com" } },
+  workers: {
+    seconds: { epoch: 2n, ttlMs: 30 },
+    text: { epoch: "three", ttlMs: 1_000 },
+    valid: { epoch: 1n, ttlMs: 86_400_000 },
+  },
+};
+
+const untyped = table<string, unknown>();
+const tableName = z.enum(["tasks", "cars", "keys", "users", "workers"]);
+
+const database = defineDatabase({
+  tables: {
+    balances: table<string, number>(),
+    tasks: untyped.index("byDue", ["tenant", "dueAt"]),
+    cars: untyped.index("byConstructor", ["constructor"], { nulls: "first" }),
+    keys: untyped.index("byHash", ["hash"], { unique: true }),
+    users: untyped.index("byEmail", ["email"], { unique: true }),
+    workers: untyped,
+  },
+  commands: { deposit: { input, apply: deposit } },
+  queries: {
+    balance: ({ balances }, name: string) => balances.get(name),
+    rows: (tables, name: z.infer<typeof tableName>) => Object.fromEntries(tables[name].range()),
+  },
+  leases: { workers: { ttlMs: 86_400_000 } },
+});
+
+interface Place {
+  readonly dataDir: string;
+  readonly clusterId: string;
+}
+
+async function folderOf(name: string): Promise<Place> {
+  return { dataDir: releasedFolder("0.13.0", name), clusterId: "typed" };
+}
+
+async function restored(name: string): Promise<Place> {
+  const place = { dataDir: join(temporaryFolder(), "node"), clusterId: "restored" };
+  const restore = name === "groups" ? restoreClusterBackup : restoreBackup;
+  const members = [{ id: 1, address: "127.0.0.1:7001" }];
+  await restore(releasedFolder("0.13.0", `${name}.backup`), { ...place, id: 1, members, restoredBefore: 0 });
+  return place;
+}
+
+describe.each([
+  { source: "folder", open: folderOf, hasLastWrite: true },
+  { source: "backup", open: restored, hasLastWrite: false },
+])("a $source of 0.13.0", ({ open, hasLastWrite }) => {
+  async function expectDeposits({
+    commands,
+    queries,
+  }: Replica<typeof memory> | Replica<typeof durable> | Replica<typeof database>): Promise<void> {
+    const keyed = (amount: number, idempotencyKey: string) =>
+      commands.deposit({ name: "ada", amount }, { idempotencyKey });
+    expect(await queries.balance("ada")).toBe(hasLastWrite ? 7 : 3);
+    expect([await keyed(1, "first"), await keyed(4, "last"), await keyed(8, "new")]).toEqual([1, 7, 15]);
+    await expect(keyed(5, "first")).rejects.toThrow("already used");
+    expect(await queries.balance("ada")).toBe(15);
+  }
+
+  async function openDatabase() {
+    return startNode(ANY_PORT, { ...(await open("database")), ...QUIET, ...GROUP, machine: database });
+  }
+
+  test("keeps the state and the idempotency keys of a machine in memory", async () => {
+    const options = { ...(await open("memory")), ...QUIET, ...GROUP, machine: memory };
+    await expectDeposits(await startNode(ANY_PORT, options));
+  });
+
+  test("keeps the rows and the idempotency keys of a durable machine", async () => {
+    const options = { ...(await open("durable")), ...QUIET, ...GROUP, machine: durable };
+    await expectDeposits(await startNode(ANY_PORT, options));
+  });
+
+  test("keeps the idempotency keys of a database, and all of its rows", async () => {
+    const replica = await openDatabase();
+    await expectDeposits(replica);
+    for (const name of tableName.options) expect(await replica.queries.rows(name)).toEqual(OLD_ROWS[name]);
+  });
+
+  test("keeps the rows and the idempotency keys of many groups", async () => {
+    const options = { ...(await open("groups")), ...QUIET, machine: database, group: () => GROUP };
+    const host = await startHost(ANY_PORT, options);
+    for (const id of [1, 2]) {
+      await expect.poll(() => host.group(id) !== undefined).toBe(true);
+      await expectDeposits(host.group(id) ?? expect.fail());
+    }
+  });
+
+  test("keeps the state of a user's own state machine", async () => {
+    const replica = await startWords(ANY_PORT, { ...(await open("own")), ...QUIET, ...GROUP });
+    expect(await replica.read(({ text }) => text)).toBe(hasLastWrite ? "saved, logged" : "saved");
+  });
+
+  test("keeps the keys and the leases of the store", async () => {
+    const { address } = await startStore({ ...(await open("store")), members: undefined });
+    const { entries } = await clientOf([address]).range({ prefix: "" });
+    expect(entries.map(({ key, text, leaseId }) => [key, text, leaseId !== undefined])).toEqual([
+      ["a", hasLastWrite ? "two" : "one", false],
+      ["leased", "for a day", true],
+    ]);
+  });
+});
