@@ -55,6 +55,14 @@ test("long, deep and circular values are cut", async () => {
   expect((await read(state, ["long"])).value).toHaveLength(65_537);
 });
 
+test.each([
+  ["a flag", "🏴\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}"],
+  ["a Persian word", "می\u200cخواهم"],
+  ["a joined emoji", "👩🏽\u200d🚀"],
+])("%s is shown without escapes", async (_, text) => {
+  expect((await read({ [text]: text }, [])).rows).toMatchObject([{ key: `"${text}"`, preview: `"${text}"` }]);
+});
+
 test("a slow page lets other work run, and is still complete", async () => {
   // The clock must not go back, because the slice of an earlier test may still be open.
   let nowMs = performance.now();
