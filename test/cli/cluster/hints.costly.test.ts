@@ -41,7 +41,7 @@ test("every example uses the cluster's own ports", () => {
   const lines = exampleCommands(findCluster("no/such/folder", { port: 17_001, httpPort: 9_201 }));
   const at = "--endpoints 127.0.0.1:17001,127.0.0.1:17002,127.0.0.1:17003";
   expect(lines.filter((line) => /placement-center|http/.test(line))).toEqual([
-    "Open the console in a browser: http://127.0.0.1:9201/",
+    ...[1, 2, 3].map((id) => `  node ${id}: http://127.0.0.1:920${id}/`),
     ...["put greeting hello", "get greeting", "status", "leader transfer"].map(
       (command) => `  placement-center ${command} ${at}`,
     ),
