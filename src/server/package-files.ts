@@ -21,7 +21,9 @@ export function ownPackage(): OwnPackage | undefined {
   }
 }
 
-/** Returns "unknown" if this code was bundled into another program. */
+/** The version of code that was bundled into another program. */
+export const BUNDLED_VERSION = "unknown";
+
 export function packageVersion(): string {
-  return ownPackage()?.version ?? "unknown";
+  return ownPackage()?.version ?? BUNDLED_VERSION;
 }

@@ -6,6 +6,7 @@ import { messageOf } from "../../util/thrown.js";
 import { keyText, parseKey } from "../tables/key-text.js";
 import { RecordTable } from "../tables/table.js";
 import { encodeKey, MAX_KEY_BYTES } from "../tables/table-keys.js";
+import { searchKey } from "./key-search.js";
 
 export interface Child {
   /** The segment of a path that selects the child. */
@@ -19,6 +20,8 @@ export interface Container {
   /** Lists the children lazily. An empty `start` begins with the first. */
   children(start: string): Iterable<Child>;
   find(key: string): Pick<Child, "value"> | undefined;
+  /** Returns the `start` for a key as a person has typed it. Only tables can be searched. */
+  search?(text: string): { readonly start: string; readonly isFound: boolean };
 }
 
 /** An entry whose key is an object or very long is selected by its position, as in `#3`. */
@@ -64,6 +67,10 @@ function tableContainer(table: RecordTable): Container {
     find(text) {
       const key = parseTableKey(text);
       return table.has(key) ? { value: table.get(key) } : undefined;
+    },
+    search(text) {
+      const { start, isFound } = searchKey(table, text);
+      return { start: keyText(start), isFound };
     },
   };
 }

@@ -22,6 +22,7 @@ interface StateQuery {
   readonly path: readonly string[];
   readonly start: string;
   readonly limit: number;
+  readonly search?: boolean;
 }
 
 interface Row {
@@ -37,12 +38,13 @@ interface StatePage {
   readonly value?: string;
   readonly rows: Row[];
   readonly next: string;
+  readonly noSuchKey?: boolean;
 }
 
 /** @throws RaftNodeError `invalidArgument` if the query exceeds a limit, or its path selects nothing */
 export async function readState(
   machine: InspectedMachine,
-  { path, start, limit }: StateQuery,
+  { path, start, limit, search = false }: StateQuery,
   signal?: AbortSignal,
 ): Promise<StatePage> {
   if (limit > MAX_ROWS) throw invalid(`limit is ${limit}: give at most ${MAX_ROWS}`);
@@ -51,9 +53,11 @@ export async function readState(
   }
   const maxRows = limit === 0 ? DEFAULT_ROWS : limit;
   const rows: Row[] = [];
+  const searched = search ? containerOf(valueAt(machine.state, path))?.search?.(start) : undefined;
+  const noSuchKey = searched?.isFound === false;
   // Large rows are slow to decode, so a page is read in slices.
   const lane = Lane.of(systemClock, "responses");
-  for (let next = start; ; await lane.next()) {
+  for (let next = searched?.start ?? start; ; await lane.next()) {
     signal?.throwIfAborted();
     // Each slice follows the path again, because a snapshot may have replaced the state.
     const value = valueAt(machine.state, path);
@@ -62,7 +66,7 @@ export async function readState(
     if (container === undefined)
       return { ...found, value: valueText(value, MAX_VALUE_LENGTH), rows: [], next: "" };
     next = appendSlice(rows, container.children(next), maxRows, lane);
-    if (next === "" || rows.length === maxRows) return { ...found, rows, next };
+    if (next === "" || rows.length === maxRows) return { ...found, rows, next, noSuchKey };
   }
 }
 

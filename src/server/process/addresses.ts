@@ -33,12 +33,16 @@ export function clientsAddressAt(
   address: string,
   { clients, advertiseClients }: Pick<CheckedHostOptions, "clients" | "advertiseClients">,
 ): string | undefined {
-  if (advertiseClients !== undefined) return advertiseClients;
+  return advertiseClients ?? listenerAddressAt(address, clients);
+}
+
+/** Returns the address of a listener for callers that reach the process at `address`, or undefined if they cannot reach it. */
+export function listenerAddressAt(address: string, listener: HostAndPort | undefined): string | undefined {
   const reached = splitAddress(address);
-  if (clients === undefined || "problem" in reached) return undefined;
-  if (isLoopbackHost(clients.host) && !isLoopbackHost(reached.host)) return undefined;
-  const host = isWildcard(clients.host) ? reached.host : clients.host;
-  return formatAddress({ host, port: clients.port });
+  if (listener === undefined || "problem" in reached) return undefined;
+  if (isLoopbackHost(listener.host) && !isLoopbackHost(reached.host)) return undefined;
+  const host = isWildcard(listener.host) ? reached.host : listener.host;
+  return formatAddress({ host, port: listener.port });
 }
 
 function isWildcard(host: string): boolean {

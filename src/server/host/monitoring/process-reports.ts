@@ -15,6 +15,7 @@ import { copyWarning, isDisplaced } from "../../../raft/runtime/status/own-addre
 import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../monitoring/node-usage.js";
 import { advertisedOf } from "../../process/addresses.js";
+import { consoleOriginAt } from "../../process/console-origin.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { securityReport } from "../../security/security-report.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../services/query-peer.js";
@@ -63,6 +64,7 @@ export function ownReport(
       slowWriteMs,
       snapshotFailure,
       copyWarning: copyWarningOf(host, groups),
+      consoleOrigin: consoleOriginAt(directory.ownAddress, host),
     },
     groups: countGroups(groups),
   });

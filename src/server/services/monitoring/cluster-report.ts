@@ -21,13 +21,15 @@ export interface ClusterReportOptions {
   readonly status: NodeStatus;
   /** The metrics of this node. */
   readonly metrics: MetricsResponse;
+  /** The address of this node if it is not a member. */
+  readonly advertise?: string | undefined;
   readonly dialer: PeerDialer;
   readonly context: HandlerContext;
 }
 
 /** The failure of another node is reported in the response, not thrown. */
 export async function clusterReport(
-  { status, metrics, dialer, context }: ClusterReportOptions,
+  { status, metrics, advertise, dialer, context }: ClusterReportOptions,
   { signal, deadlineMs }: CallOptions,
 ): Promise<ClusterResponse> {
   const { id: self, membership } = status;
@@ -38,9 +40,9 @@ export async function clusterReport(
   const nodes = ids.map(async (id): Promise<NodeReport> => {
     const address = membership.addresses.get(id);
     if (id !== self) return query(id, address ?? "");
-    const advertise = metrics.addressList?.advertise;
+    const listed = metrics.addressList?.advertise;
     // If this node's folder was moved, another one may have taken its place.
-    const hasMoved = address !== undefined && advertise !== undefined && !isSameAddress(address, advertise);
+    const hasMoved = address !== undefined && listed !== undefined && !isSameAddress(address, listed);
     const occupant = hasMoved ? (await query(id, address)).occupant : undefined;
     return create(NodeReportSchema, { id, address: address ?? advertise ?? "", metrics, occupant });
   });

@@ -42,3 +42,21 @@ test("the last running node reports the others as unreachable", async () => {
   ]);
   for (const { problem, address } of nodes.slice(0, 2)) expect(problem).toContain(address);
 });
+
+test.each([
+  ["on", true],
+  ["off", false],
+] as const)("with the console %s, a node reports whether it has one", async (mode, hasConsole) => {
+  const overrides = { http: "127.0.0.1:0", console: mode };
+  const cluster = await TestCluster.start(onTestFinished, 1, { overrides });
+  const { nodes } = await clusterReport(cluster.address(1n));
+  const origin = `http://127.0.0.1:${cluster.node(1n).httpAddress?.port}`;
+  expect(nodes[0]?.metrics?.consoleOrigin).toBe(hasConsole ? origin : undefined);
+});
+
+test("a node that is not a member reports its own address", async () => {
+  const cluster = await TestCluster.start(onTestFinished, 1, { spare: 1 });
+  await cluster.startNode(2n, { join: true });
+  const { nodes } = await clusterReport(cluster.address(2n));
+  expect(nodes.map(({ id, address }) => [id, address])).toEqual([[2n, cluster.address(2n)]]);
+});

@@ -1,0 +1,48 @@
+// Tests the search for a row by its key as a person types it.
+
+import { expect, test } from "vitest";
+import { z } from "zod";
+import { defineDatabase, table } from "../../../src/machine/index.js";
+import { readState } from "../../../src/machine/inspection/read-state.js";
+import type { TableKey } from "../../../src/machine/tables/table-keys.js";
+import { standalone } from "../support.js";
+
+const machine = defineDatabase({
+  tables: { rows: table<TableKey, boolean>() },
+  commands: { put: { input: z.custom<TableKey>(), apply: ({ rows }, key) => rows.put(key, true) } },
+});
+
+const DIGITS = ["1", "11659", "2", "true"];
+const BIGINTS = [5n, 237n, 2n ** 63n + 1n];
+const TUPLES = [
+  ["7", 1n],
+  ["topic-3", 1n],
+  ["topic-3", 2n],
+  ["topic-5", 1n],
+];
+
+test.each([
+  [DIGITS, "11659", '"11659"', false],
+  [DIGITS, '"11659"', '"11659"', false],
+  [DIGITS, "true", '"true"', false],
+  [DIGITS, "116", '"11659"', true],
+  [BIGINTS, "237", "237n", false],
+  [BIGINTS, "237n", "237n", false],
+  [BIGINTS, "9223372036854775809", "9223372036854775809n", false],
+  [BIGINTS, "6", "237n", true],
+  [BIGINTS, "9".repeat(30), "5n", true],
+  [BIGINTS, "{}", undefined, true],
+  [TUPLES, "topic-3", '["topic-3",1n]', false],
+  [TUPLES, "7", '["7",1n]', false],
+  [TUPLES, '["topic-3",2]', '["topic-3",2n]', false],
+  [TUPLES, "topic-4", '["topic-5",1n]', true],
+  [[1, 7, "7"], "7", "7", false],
+  [[1, 7, "7"], '"7"', '"7"', false],
+  [[1, "7"], "7", '"7"', false],
+  [[], "7", undefined, true],
+])("among %s, a search for %s begins at %s", async (keys, start, first, noSuchKey) => {
+  const { stateMachine, commands } = await standalone(machine);
+  for (const key of keys) await commands.put(key);
+  const page = await readState(stateMachine, { path: ["rows"], start, limit: 1, search: true });
+  expect([page.rows[0]?.key, page.noSuchKey]).toEqual([first, noSuchKey]);
+});
