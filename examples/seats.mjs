@@ -17,7 +17,6 @@ const PAGE_SIZE = 100;
 const Seat = z.string().max(100);
 
 export const machine = defineDatabase({
-  strict: true,
   tables: { holders: table() },
   commands: {
     book: {

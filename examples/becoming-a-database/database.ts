@@ -5,7 +5,7 @@ import { commands, tables } from "./handlers.js";
 import { machine as previous } from "./release-2.js";
 
 /** Deploy this one node by node. It copies no rows. */
-export const moving = defineDatabase({ strict: true, tables, commands, previous });
+export const moving = defineDatabase({ tables, commands, previous });
 
 /** Deploy this one when `doctor` says that no member needs the earlier definitions, and delete those. */
-export const moved = defineDatabase({ strict: true, tables, commands });
+export const moved = defineDatabase({ tables, commands });

@@ -20,7 +20,6 @@ function updateTotal({ orders, totals, summed }: WritableTables<typeof tables>, 
 }
 
 export const machine = defineDatabase({
-  strict: true,
   tables,
   commands: {
     save: {

@@ -5,7 +5,6 @@ import { z } from "zod";
 type Price = [product: string, cents: number];
 
 export const machine = defineDatabase({
-  strict: true,
   tables: { prices: table<string, number>() },
   commands: {
     set: { input: z.tuple([z.string(), z.number()]), apply: ({ prices }, price) => prices.put(...price) },

@@ -2,7 +2,6 @@ import { defineDatabase, type Replica, table } from "raft-node";
 import { z } from "zod";
 
 export const machine = defineDatabase({
-  strict: true,
   tables: {
     tenants: table<string, { isClosed: boolean }>().index("byClosed", ["isClosed"]),
     files: table<[tenant: string, name: string], string>(),

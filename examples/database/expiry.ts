@@ -2,7 +2,6 @@ import { defineDatabase, queryTime, type Replica, table } from "raft-node";
 import { z } from "zod";
 
 export const machine = defineDatabase({
-  strict: true,
   tables: { sessions: table<string, { expiresAt: number }>().index("byExpiry", ["expiresAt"]) },
   commands: {
     renew: {

@@ -4,7 +4,6 @@ import { z } from "zod";
 const fold = (name: string): string => name.normalize("NFKC").toLowerCase();
 
 export const machine = defineDatabase({
-  strict: true,
   tables: {
     teams: table<number, { name: string; folded: string }>().index("byName", ["folded"], { unique: true }),
   },

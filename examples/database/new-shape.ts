@@ -11,7 +11,6 @@ const inBothShapes = (cents: number): Old & New => ({ euros: cents / 100, cents 
 
 /** The first release reads either shape, and writes rows that the deployed release can still read. */
 export const first = defineDatabase({
-  strict: true,
   tables: { accounts: table<string, Old | New>() },
   commands: {
     deposit: {
@@ -31,7 +30,6 @@ export const first = defineDatabase({
 
 /** Deploy the second release when the backfill is complete. */
 export const second = defineDatabase({
-  strict: true,
   tables: { accounts: table<string, New>() },
   commands: {
     deposit: {

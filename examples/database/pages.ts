@@ -4,7 +4,6 @@ import { z } from "zod";
 type Row = [id: number, text: string];
 
 export const machine = defineDatabase({
-  strict: true,
   tables: { notes: table<number, string>() },
   commands: {
     add: { input: z.tuple([z.number(), z.string()]), apply: ({ notes }, [id, text]) => notes.put(id, text) },

@@ -2,7 +2,6 @@ import { defineDatabase, table } from "raft-node";
 import { z } from "zod";
 
 export const machine = defineDatabase({
-  strict: true,
   tables: {
     teams: table<string, { savedAt: number }>(),
     players: table<string, { team: string }>().index("byTeam", ["team"]),

@@ -4,7 +4,6 @@ import { z } from "zod";
 const text = z.string().max(100);
 
 export const machine = defineDatabase({
-  strict: true,
   tables: { workers: table<string, { epoch: bigint; ttlMs: number; address: string }>() },
   commands: {
     join: {

@@ -30,7 +30,6 @@ function using(source: Name, targets: readonly Name[]) {
 }
 
 export const first = defineDatabase({
-  strict: true,
   // `accounts` has outdated rows until the backfills end, so a unique index on it would refuse current ones.
   tables: { users: unique, accounts: plain },
   ...using("users", ["users", "accounts"]),
@@ -46,21 +45,18 @@ export const first = defineDatabase({
 
 /** Deploy it when both backfills are complete. */
 export const second = defineDatabase({
-  strict: true,
   tables: { users: unique, accounts: unique },
   ...using("accounts", ["users", "accounts"]),
 });
 
 /** Only a table with a unique index needs this release. Deploy it when every member runs the second, and that index of `accounts` is ready. */
 export const withoutOldIndex = defineDatabase({
-  strict: true,
   tables: { users: plain, accounts: unique },
   ...using("accounts", ["users", "accounts"]),
 });
 
 /** Deploy it when every member runs the release before it, and `users` has no unique index any more. */
 export const third = defineDatabase({
-  strict: true,
   tables: { users: plain, accounts: unique },
   ...using("accounts", ["accounts"]),
   backfills: { dropUsers: { table: "users", apply: ({ users }, [name]) => users.delete(name) } },

@@ -6,7 +6,6 @@ const KEEP_MS = 30 * 24 * 60 * 60 * 1000;
 type Deposit = { account: string; cents: number; balance: number; at: number };
 
 export const machine = defineDatabase({
-  strict: true,
   tables: { balances: table<string, number>(), deposits: table<string, Deposit>().index("byTime", ["at"]) },
   commands: {
     deposit: {

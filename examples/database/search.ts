@@ -2,7 +2,6 @@ import { defineDatabase, table } from "raft-node";
 import { z } from "zod";
 
 export const machine = defineDatabase({
-  strict: true,
   tables: { cities: table<number, { name: string }>().index("byName", ["name"]) },
   commands: {
     add: {

@@ -5,7 +5,6 @@ const name = z.string().max(100);
 const shard = z.int().min(0).max(999);
 
 export const machine = defineDatabase({
-  strict: true,
   tables: {
     workers: table<string, { epoch: bigint }>(),
     shards: table<number, { owner: string; epoch: bigint; next?: string }>().index("byOwner", ["owner"]),

@@ -4,7 +4,6 @@ import { z } from "zod";
 type User = { email: string; activeEmail: string | null };
 
 export const machine = defineDatabase({
-  strict: true,
   tables: { users: table<number, User>().index("byEmail", ["activeEmail"], { unique: true, nulls: "omit" }) },
   commands: {
     register: {

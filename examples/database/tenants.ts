@@ -8,7 +8,6 @@ const tenant = z.string().min(1).prefault("");
 const NoteId = z.strictObject({ tenant, title: z.string().max(100) });
 
 export const machine = defineDatabase({
-  strict: true,
   tables: { notes: table<[tenant: string, title: string], string>() },
   commands: {
     write: {

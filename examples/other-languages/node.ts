@@ -4,7 +4,6 @@ import { z } from "zod";
 const name = z.string().max(100);
 
 const machine = defineDatabase({
-  strict: true,
   tables: {
     workers: table<string, { epoch: bigint }>(),
     shards: table<number, { owner: string }>().index("byOwner", ["owner"]),

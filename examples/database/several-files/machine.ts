@@ -2,4 +2,4 @@ import { defineDatabase } from "raft-node";
 import { changeStock } from "./stock.js";
 import { tables } from "./tables.js";
 
-export const machine = defineDatabase({ strict: true, tables, commands: { changeStock } });
+export const machine = defineDatabase({ tables, commands: { changeStock } });

@@ -120,9 +120,9 @@ test("a conflict names the other row although the build of the unique index has 
   expect((await run("table", "put", "jobs", "c", '{"queue":"fax"}')).notes).toContain("(its key is z)");
 });
 
-test("an import names the line and the field of a row that a strict database refuses", async () => {
+test("an import names the line and the field of a row that the database refuses", async () => {
   const tables = { jobs: table<string, Job>().index("byQueue", ["queue"], { unique: true }) };
-  const { run, lines } = await single(defineDatabase({ strict: true, tables, commands: {} }));
+  const { run, lines } = await single(defineDatabase({ tables, commands: {} }));
   const file = join(temporaryFolder(), "jobs.jsonl");
   writeFileSync(file, '{"id":"a","queue":"mail"}\n{"id":"b","queue":[]}\n{"id":"c","queue":"fax"}');
   expect((await run("table", "import", "jobs", file, "--key", "id")).notes).toMatch(

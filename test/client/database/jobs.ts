@@ -16,7 +16,6 @@ const tables = { jobs: table<string, Job>().index("byWorker", ["worker"]) };
 
 export function jobsRelease(backfills: Record<string, Backfill<typeof tables>> = {}) {
   return defineDatabase({
-    strict: true,
     tables,
     commands: {
       write: {

@@ -18,7 +18,6 @@ const tables = {
 type Tables = WritableTables<typeof tables>;
 
 const withoutLeases = {
-  strict: true,
   tables,
   commands: {
     /** Writes a worker, by default with a new epoch, and returns the log index. */

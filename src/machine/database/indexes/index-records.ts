@@ -31,8 +31,24 @@ export function indexPrefix({ id }: Pick<Index, "id">): string {
 export function encodeIndexValue(value: unknown, nulls?: Index["nulls"]): string | undefined {
   if (typeof value === "string") return encodePart(value.toWellFormed());
   if (value === null && nulls === "first") return NULL;
-  const part = typeof value === "boolean" || types.isDate(value) ? Number(value) : value;
+  const part = asNumber(value);
   return isKeyPart(part) ? encodePart(part) : undefined;
+}
+
+/** Whether an index can hold the value, whatever its option `nulls`. */
+export function isIndexable(value: unknown): boolean {
+  return typeof value === "string" || isKeyPart(asNumber(value));
+}
+
+/** Booleans and dates sort as numbers. Any other value is returned as it is. */
+function asNumber(value: unknown): unknown {
+  return typeof value === "boolean" || types.isDate(value) ? Number(value) : value;
+}
+
+/** Returns null for a missing field, also if every object inherits its name, as with `constructor`. */
+export function fieldOf(row: object, field: string): unknown {
+  if (!Object.hasOwn(row, field) && field in Object.prototype) return null;
+  return Reflect.get(row, field) ?? null;
 }
 
 /** Returns undefined if the row is not in the index. */
@@ -40,7 +56,7 @@ export function encodeFields({ fields, nulls }: IndexSpec, row: unknown): string
   if (!isObject(row)) return undefined;
   let values = "";
   for (const field of fields) {
-    const encoded = encodeIndexValue(Reflect.get(row, field) ?? null, nulls);
+    const encoded = encodeIndexValue(fieldOf(row, field), nulls);
     if (encoded === undefined) return undefined;
     values += encoded;
   }
@@ -66,29 +82,6 @@ export function indexRecordOf(index: Index, rowKey: string, row: unknown): State
 /** Returns undefined if the row is not in the index. */
 export function positionOfRecord(index: Index, [rowKey, text]: StateRecord): string | undefined {
   return positionOf(index, rowKey.slice(tablePrefix(index.table).length), decodeValue(text));
-}
-
-/** Returns an indexed field whose value is NaN, an invalid Date or a bigint beyond 64 bits, which no index can hold. */
-export function outOfRangeField({ fields }: Index, row: unknown): string | undefined {
-  if (!isObject(row)) return undefined;
-  return fields.find((field) => {
-    const value: unknown = Reflect.get(row, field);
-    const isNumeric = typeof value === "number" || typeof value === "bigint" || types.isDate(value);
-    return isNumeric && encodeIndexValue(value) === undefined;
-  });
-}
-
-/** Returns an indexed field whose value is neither null nor one that an index can hold. */
-export function unindexableField({ fields }: Index, row: object): string | undefined {
-  return fields.find((field) => encodeIndexValue(Reflect.get(row, field) ?? null, "first") === undefined);
-}
-
-/** Returns the field that keeps a row out of an index, unless the row lacks the first field, which is usually intended. */
-export function omittingField({ fields, nulls }: Index, row: unknown): string | undefined {
-  if (!isObject(row)) return undefined;
-  const valueIn = (field = ""): unknown => Reflect.get(row, field) ?? null;
-  if (nulls === undefined && valueIn(fields[0]) === null) return undefined;
-  return fields.find((field) => encodeIndexValue(valueIn(field), nulls) === undefined);
 }
 
 /** Whether several rows have these encoded values. It is false for values that are cut, because it reads no row. */

@@ -61,7 +61,7 @@ export class BatchSender {
         return error.code === "alreadyExists"
           ? (error.details as BatchConflict)
           : { conflict: Number(error.details) };
-      // The entry is too large, or a strict database refuses a row. In both cases, this reason makes an import split the batch to find the row.
+      // The entry is too large, or the database refuses a row. In both cases, this reason makes an import split the batch to find the row.
       throw error instanceof CommandFailed ? new RaftNodeError("tooLarge", error.message) : error;
     } finally {
       this.#inFlight.delete(number);

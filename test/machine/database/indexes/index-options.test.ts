@@ -8,6 +8,7 @@ import {
   defineDatabase,
   defineDurableMachine,
   type IndexOptions,
+  type Table,
   table,
 } from "../../../../src/machine/index.js";
 import type { Replica } from "../../../../src/machine/replica/replica.js";
@@ -262,24 +263,71 @@ test("null and missing fields can sort first, and be a bound", async () => {
     expect(() => index.get(Object(values))).toThrow("for each of [tenant, email]");
 });
 
-test.each<[IndexOptions, User, string[], number]>([
-  [{}, user(null), ["email is null or missing"], 5],
-  [{}, Object({ tenant: ["t"] }), ["tenant is an object or an array"], 5],
-  [{ unique: false }, { email: "a" }, [], 5],
-  [{ nulls: "omit" }, user(null), [], 5],
-  [{ nulls: "first" }, user(null), [], 6],
+test.each<[IndexOptions, object, number]>([
+  [{ unique: false }, { email: "a" }, 5],
+  [{}, { email: Number.NaN }, 5],
+  [{ nulls: "omit" }, user(null), 5],
+  [{ nulls: "omit" }, { tenant: Number.NaN }, 5],
+  [{ nulls: "first" }, user(null), 6],
+])("an index with %j accepts rows like %j, and has format %i", async (options, row, format) => {
+  const machine = defineDatabase({ tables: tablesWith(options), commands: { write } });
+  await using cluster = await testCluster({ machine, size: 1 });
+  const node = cluster.node(1);
+  await node.commands.write({ 1: row, 2: row });
+  await cluster.tick(2);
+  expect(node.machine.ledger.format).toBe(format);
+  expect(() => node.state.users.index("byEmail").get(["t", "a"])).toThrow("get needs a unique index");
+});
+
+test.each<[IndexOptions, object, string]>([
+  [{}, user(null), "email is null or missing"],
+  [{}, { tenant: "t" }, "email is null or missing"],
+  [{}, { tenant: ["t"] }, "tenant is an object or an array"],
+  [{}, { tenant: "t", email: 2n ** 64n }, "email is NaN, an invalid Date or a bigint"],
+  [{ nulls: "first" }, { email: new Date(Number.NaN) }, "email is NaN, an invalid Date or a bigint"],
+  [{ unique: true, nulls: "omit" }, { tenant: "t", email: Buffer.of(1) }, "cannot compare the field email"],
 ])(
-  "an index with %j and rows like %j warns %j, and has format %i",
-  async (options, row, expected, format) => {
+  "an index with %j refuses to hide a row like %o, but an old one can be edited",
+  async (options, row, text) => {
     const { warnings, logger } = recorder();
     const machine = defineDatabase({ tables: tablesWith(options), commands: { write } });
-    await using cluster = await testCluster({ machine, size: 1, logger });
-    const node = cluster.node(1);
-    await node.commands.write({ 1: row, 2: row });
-    await cluster.tick(2);
-    expect(warnings).toEqual(expected.map((text) => expect.stringContaining(text)));
-    expect(node.machine.ledger.format).toBe(format);
-    expect(() => node.state.users.index("byEmail").get(["t", "a"])).toThrow("get needs a unique index");
+    const upgradeFrom = defineDatabase({ tables: plain, commands: { write } });
+    await using cluster = await testCluster({ machine, upgradeFrom, size: 1, logger });
+    await cluster.node(1).commands.write({ 1: row, 2: row, 3: user("a"), 4: {} });
+    const { commands } = await cluster.upgrade(1);
+    for (const id of [3, 4, 5]) await expect(commands.write({ [id]: row })).rejects.toThrow(text);
+    await commands.write({ 1: { ...row, team: "new" } });
+    await commands.write({ 1: user("b"), 2: null });
+    expect(warnings).toEqual([expect.stringContaining(text)]);
+  },
+);
+
+test("a unique index refuses other bytes in a row that already has some", async () => {
+  const upgradeFrom = defineDatabase({ tables: plain, commands: { write } });
+  await using cluster = await testCluster({ machine: unique, upgradeFrom, size: 1, logger: SILENT });
+  const withBytes = (byte: number): User => Object({ tenant: "t", email: Buffer.of(byte) });
+  await cluster.node(1).commands.write({ 1: withBytes(1), 2: withBytes(2) });
+  await expect((await cluster.upgrade(1)).commands.write({ 2: withBytes(1) })).rejects.toThrow(
+    "cannot compare",
+  );
+});
+
+test.each(["constructor", "toString", "__proto__"])(
+  "a row without the field %s has null there",
+  async (field) => {
+    const rows = table<number, unknown>().index("byField", [field], { nulls: "first", unique: true });
+    const commands = { add: { apply: (tables: { rows: Table<number, unknown> }) => tables.rows.put(1, {}) } };
+    await using cluster = await testCluster({
+      machine: defineDatabase({ tables: { rows }, commands }),
+      size: 1,
+    });
+    await cluster.node(1).commands.add();
+    expect([
+      ...cluster
+        .node(1)
+        .state.rows.index("byField")
+        .range({ prefix: [null] }),
+    ]).toEqual([[1, {}]]);
   },
 );
 

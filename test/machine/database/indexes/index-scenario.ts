@@ -63,9 +63,13 @@ interface Sweep {
 const plain = { items: table<Key, unknown>(), visits: table<Key, number>() };
 type Tables = DatabaseTransaction<typeof plain>;
 
-function write({ items }: Tables, [key, value]: Write): void {
+/** Leaves out a write that the release would refuse. Other releases write such rows, so every index still meets them. */
+function writeIn({ items }: Tables, indexes: readonly Index[], [key, value]: Write): void {
+  const refuses = ({ fields, unique, nulls }: Index): boolean =>
+    (unique === true || nulls === "first") &&
+    select([[key, { ...Object(value) }]], { fields, nulls: "first" }, {}).length === 0;
   if (value === undefined) items.delete(key);
-  else items.put(key, value);
+  else if (!indexes.some(refuses)) items.put(key, value);
 }
 
 const count: Backfill<typeof plain> = {
@@ -85,9 +89,11 @@ function sourceOf({ items }: { readonly items: object }, { fields }: Index): Sou
 /** @param suspects gets the calls in which a handler has written a duplicate */
 function machineOf({ indexes, hasBackfill }: Release, suspects: Set<number>) {
   const items = indexes.reduce(
-    (each, { fields, ...options }) => Object(each).index(fields.join(), fields, options),
+    (each, { fields, unique, nulls = "omit" }) =>
+      Object(each).index(fields.join(), fields, { unique, nulls }),
     plain.items,
   );
+  const write = (tables: Tables, row: Write): void => writeIn(tables, indexes, row);
   const judge = (tables: Tables, call: number, written: readonly Write[]): void => {
     const ids = written.map(([key]) => idOf(key));
     if (duplicates([...tables.items.range()]).some(([key]) => ids.includes(idOf(key)))) suspects.add(call);
@@ -135,7 +141,8 @@ function machineOf({ indexes, hasBackfill }: Release, suspects: Set<number>) {
           const index = indexes[at] ?? TABLE;
           const [before, options] = [[...tables.items.range()], optionsOf(index, selection)];
           const due = select(before, index, options).slice(0, limit);
-          const count = sourceOf(tables, index).deleteBatch({ ...options, limit });
+          const count = deleteUnlessMistaken(sourceOf(tables, index), { ...options, limit });
+          if (count === undefined) return [];
           assert.ok(count <= due.length && count >= Math.min(due.length, 1));
           const deleted = due.slice(0, count);
           assert.deepEqual(
@@ -156,6 +163,16 @@ function machineOf({ indexes, hasBackfill }: Release, suspects: Set<number>) {
     ...(hasBackfill && { backfills: { count } }),
     changeHistory: { maxChanges: 0 },
   });
+}
+
+/** Returns undefined if the bounds do not fit each other or the rows, as many random ones do. */
+function deleteUnlessMistaken(source: Source, options: object): number | undefined {
+  try {
+    return source.deleteBatch(options);
+  } catch (error) {
+    assert.match(String(error), /does not begin|another type/);
+    return undefined;
+  }
 }
 
 function compare(tables: { readonly items: Pick<Source, "range"> }, index: Index, options: Selection): void {
@@ -379,10 +396,10 @@ class Scenario implements AsyncDisposable {
 /** The bounds of a selection are indexed values, so a table is read whole. */
 function optionsOf({ fields, nulls }: Index, { prefix, start, end, reverse }: Selection): Selection {
   if (fields.length === 0) return { reverse };
-  const [first, from, to] = [prefix, start, end].map((bound) =>
+  const [first = [], from, to] = [prefix, start, end].map((bound) =>
     bound?.filter((value) => value !== null || nulls).slice(0, fields.length),
   );
-  return { prefix: first, start: from, end: to, reverse };
+  return { prefix: first, ...(from && { start: from }), ...(to && { end: to }), reverse };
 }
 
 /** Also counts the records that a removed index has left behind. */

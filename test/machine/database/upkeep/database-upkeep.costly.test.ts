@@ -219,20 +219,21 @@ describe.each([1, 3_000])("with indexed values of %i bytes", (length) => {
   });
 });
 
-describe.each(["a write", "a build"])("in %s", (occasion) => {
-  test.each([2n ** 64n, new Date(Number.NaN), Number.NaN, null])(
-    "an index omits %s, and warns once",
-    async (due) => {
-      const { warnings, logger } = recorder();
-      const upgradeFrom = occasion === "a build" ? withoutIndex : withIndex;
-      await using cluster = await testCluster({ machine: withIndex, upgradeFrom, size: 1, logger });
-      await cluster.tick(20);
-      await cluster.node(1).commands.write([1, 2].map((key) => [key, Object({ queue: "a", due })]));
-      expect(await (await cluster.upgrade(1)).queries.keysIn("a")).toEqual([]);
-      expect(warnings).toEqual([expect.stringContaining("jobs(queue, due) omits a row")]);
-    },
-  );
-});
+test.each([2n ** 64n, new Date(Number.NaN), Number.NaN, null])(
+  "the build of an index omits an existing row with %s, and warns once",
+  async (due) => {
+    const { warnings, logger } = recorder();
+    await using cluster = await testCluster({
+      machine: withIndex,
+      upgradeFrom: withoutIndex,
+      size: 1,
+      logger,
+    });
+    await cluster.node(1).commands.write([1, 2].map((key) => [key, Object({ queue: "a", due })]));
+    expect(await (await cluster.upgrade(1)).queries.keysIn("a")).toEqual([]);
+    expect(warnings).toEqual([expect.stringContaining("byQueue of table jobs omits a row")]);
+  },
+);
 
 test("a node that leads again maintains an index that was declared under another leader", async () => {
   await using cluster = await testCluster({ machine: withIndex, upgradeFrom: withoutIndex });
