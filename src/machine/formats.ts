@@ -70,6 +70,14 @@ const FORMATS = [
       "indexOptions",
     ],
   },
+  {
+    format: 7,
+    features: [
+      // An idempotency key outlasts its outcome. Only a machine that replicates commands enables this format, which does not make
+      // it a database. If it becomes one later, it keeps the format.
+      "displacedKeys",
+    ],
+  },
 ] as const;
 
 export type Feature = (typeof FORMATS)[number]["features"][number];
@@ -77,7 +85,7 @@ export type Feature = (typeof FORMATS)[number]["features"][number];
 export const NEWEST_FORMAT = Math.max(...FORMATS.map(({ format }) => format));
 
 /** The format that machines which replicate commands enable by themselves. */
-export const NEWEST_COMMAND_FORMAT = 4;
+export const NEWEST_COMMAND_FORMAT = 7;
 
 /** Returns a version for a sentence. */
 export function versionName(version: number): string {
@@ -109,6 +117,24 @@ export function formatWith(feature: Feature): number {
 /** Whether this version can apply the commands of a format. */
 export function isSupportedFormat(format: number): boolean {
   return format <= NEWEST_FORMAT;
+}
+
+/** Whether only a database enables the format. */
+export function isDatabaseFormat(format: number): boolean {
+  return format === formatWith("database") || format === formatWith("indexOptions");
+}
+
+/**
+ * Returns the format that a machine enables while it replicates commands. A database has receipts, so `displacedKeys` would only
+ * prevent its rollback.
+ * @param supported the newest format of each other member
+ */
+export function commonCommandFormat(
+  machine: { readonly isDatabase: boolean },
+  supported: readonly number[],
+): number {
+  const common = Math.min(NEWEST_COMMAND_FORMAT, ...supported);
+  return machine.isDatabase || isDatabaseFormat(common) ? Math.min(common, formatWith("splitState")) : common;
 }
 
 export function hasFeature(format: number, feature: Feature): boolean {

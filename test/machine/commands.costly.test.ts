@@ -191,7 +191,6 @@ const listCommands = {
     apply: (_: unknown, __: unknown, { now, index, version }: CommandContext) => ({ now, index, version }),
   },
   struct: { input: ValueSchema, apply: () => {} },
-  large: { input: z.number(), apply: (_: unknown, length: number) => "x".repeat(length) },
 };
 
 const [NOW, DAY] = [100 * 3_600_000, 25 * 3_600_000];
@@ -388,13 +387,6 @@ describe.each(LIST_KINDS)("in %s", (_, define) => {
     await expect(commands.anything("once")).rejects.toMatchObject({ code: "outcomeUnknown" });
     await idle.commands.anything("next");
     expect(await queries.items()).toEqual(["once", "next"]);
-  });
-
-  test("the oldest idempotency keys are evicted when results exceed the memory limit", async () => {
-    const { commands } = await standalone(machine);
-    const first = await commands.context(undefined, { idempotencyKey: "first" });
-    for (let key = 0; key < 4; key += 1) await commands.large(8 * 1024 ** 2, { idempotencyKey: `${key}` });
-    expect(await commands.context(undefined, { idempotencyKey: "first" })).not.toEqual(first);
   });
 });
 

@@ -1,8 +1,8 @@
 // Reads the rows of a database from a snapshot, in constant memory and without the application's code.
 
-import { hasFeature, isSupportedFormat } from "../../machine/formats.js";
+import { isSupportedFormat } from "../../machine/formats.js";
 import { Ledger } from "../../machine/ledger/ledger.js";
-import { parseProgram } from "../../machine/program/required-program.js";
+import { needsDatabase, parseProgram } from "../../machine/program/required-program.js";
 import { RecordKind, type StateRecord } from "../../machine/records.js";
 import { readRecords, startsAsRecords } from "../../machine/state/snapshot-body.js";
 
@@ -75,8 +75,9 @@ async function* slicesOf(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8A
 
 /** The first record of a database's snapshot names its format. */
 function requireDatabase([key, text]: StateRecord): void {
-  const format = key === RecordKind.program ? parseProgram(text)?.format : undefined;
-  if (format === undefined || !hasFeature(format, "database")) throw new NoDatabase();
+  const program = key === RecordKind.program ? parseProgram(text) : undefined;
+  if (program === undefined || !needsDatabase(program)) throw new NoDatabase();
+  const { format } = program;
   if (!isSupportedFormat(format))
     throw new NoDatabase(`has format ${format} of typed machines: use a newer version of this command`);
 }

@@ -3,7 +3,7 @@
 
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Engine, EngineStatus } from "../engine.js";
-import { formatWith, hasFeature, NEWEST_COMMAND_FORMAT, notEnabled, versionName } from "../formats.js";
+import { commonCommandFormat, formatWith, hasFeature, notEnabled, versionName } from "../formats.js";
 import type { Payload } from "../input/input.js";
 import { Outcome } from "../ledger/entry-format.js";
 import { fingerprintOfBytes, fingerprintOfParsed } from "../ledger/fingerprint.js";
@@ -36,7 +36,7 @@ export class CommandSubmitter implements Submitter {
   /** Enables the newest format that all members support, and records `initial`. */
   async setUp({ survey, retry }: Preparation): Promise<boolean> {
     const formats = await survey();
-    const format = Math.max(this.#format, Math.min(NEWEST_COMMAND_FORMAT, ...formats));
+    const format = Math.max(this.#format, commonCommandFormat(this.machine, formats));
     const write = (withValues: boolean): Promise<unknown> => {
       const entry = setupEntry(this.engine.backend, format, withValues);
       return retry((propose) => propose(entry));
@@ -50,7 +50,7 @@ export class CommandSubmitter implements Submitter {
       }
       this.#writtenFormat = format;
     }
-    return format >= NEWEST_COMMAND_FORMAT;
+    return format >= commonCommandFormat(this.machine, []);
   }
 
   encode({ name, input: codec }: SentCommand, input: unknown): EncodedCommand | Promise<EncodedCommand> {
@@ -92,6 +92,10 @@ export class CommandSubmitter implements Submitter {
 
   isRetryOf(first: Fingerprints, call: Call): Promise<boolean> {
     return isRetryIn(this.machine, first, call);
+  }
+
+  hasTraceOf(key: string): boolean {
+    return this.engine.backend.ledger.isDisplaced(key);
   }
 
   /** The format in which commands may be written. */

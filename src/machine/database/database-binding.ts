@@ -26,8 +26,9 @@ import { BatchSender } from "./operator/batch-sender.js";
 import { DatabaseSubmitter } from "./requests/database-submitter.js";
 import type { UpkeepCommand } from "./upkeep/commands.js";
 import { enableIndexOptions } from "./upkeep/index-format.js";
+import { startReceiptSweeper } from "./upkeep/receipt-sweeper.js";
 import { warnOfUndeclaredBackfills } from "./upkeep/undeclared-backfills.js";
-import { Upkeep } from "./upkeep/upkeep.js";
+import { Upkeep, type UpkeepParts } from "./upkeep/upkeep.js";
 
 /** Options of `replica.waitForBackfill`. */
 export interface BackfillWaitOptions {
@@ -37,6 +38,8 @@ export interface BackfillWaitOptions {
 
 export class DatabaseBinding extends EngineBinding {
   readonly batches: BatchSender;
+  /** Resolves when this node has applied the command. */
+  readonly sendUpkeep: UpkeepParts["send"];
 
   constructor(
     private readonly database: Database,
@@ -44,7 +47,7 @@ export class DatabaseBinding extends EngineBinding {
     submitter: Submitter,
   ) {
     super(link, submitter);
-    this.#startUpkeep();
+    this.sendUpkeep = this.#startUpkeep();
     this.batches = new BatchSender(link, (attempt) => this.senderWith(attempt));
   }
 
@@ -76,7 +79,8 @@ export class DatabaseBinding extends EngineBinding {
     return super.decodeChange(machine, applied);
   }
 
-  #startUpkeep(): void {
+  /** Returns the function that sends its commands. */
+  #startUpkeep(): UpkeepParts["send"] {
     const { database } = this;
     const { port, route, stopped } = this.link;
     const { clock, logger, maxDeadlineMs: deadlineMs } = port;
@@ -92,7 +96,9 @@ export class DatabaseBinding extends EngineBinding {
     const parts = { database, node, clock, logger, send, stopped };
     void enableIndexOptions({ ...this.link, database, node });
     new Upkeep(parts).start();
+    startReceiptSweeper(parts);
     warnOfUndeclaredBackfills(parts, catchUp);
+    return send;
   }
 
   /** Returns a sender for the database's own commands, which skip `inTurn`, this node's queue for the application's commands. */

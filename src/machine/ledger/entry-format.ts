@@ -181,6 +181,8 @@ export const Outcome = {
   outdated: "O",
   /** The entry of a database was not applied, because its handler has not run on the current state. */
   stale: "S",
+  /** The entry was not applied, because an earlier command had its idempotency key. The outcome of that one is gone. */
+  displaced: "D",
 } as const;
 
 export const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;

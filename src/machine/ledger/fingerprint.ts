@@ -1,11 +1,12 @@
 // Hashes that tell whether a command with a known idempotency key is the same request again.
 
-import { createHash } from "node:crypto";
+import { createHash, hash } from "node:crypto";
 import { contentsOf, isObject, kindOf } from "../../protocol/values/object-kinds.js";
 import { encodeValue } from "../../protocol/values/plain-data.js";
 import type { InputCodec, Payload } from "../input/input.js";
 
 export const FINGERPRINT_BYTES = 12;
+export const KEY_HASH_LENGTH = 16;
 /** A short text stands for itself, because an input can have many small objects. */
 const MAX_UNHASHED_LENGTH = 128;
 
@@ -16,6 +17,11 @@ export function fingerprintOfBytes(name: string, payload: Uint8Array | string): 
     .update(payload)
     .digest()
     .toString("base64", 0, FINGERPRINT_BYTES);
+}
+
+/** Stands for an idempotency key whose outcome is not kept. */
+export function hashOfKey(key: string): string {
+  return hash("sha256", key, "base64").slice(0, KEY_HASH_LENGTH);
 }
 
 /**

@@ -7,8 +7,7 @@ import { mapInSlices, type Work } from "../../util/work.js";
 
 const MAX_KEYS = 100_000;
 const MAX_BYTES = 32 * 1024 * 1024;
-const MAX_AGE_MS = 24 * 60 * 60 * 1000;
-const YOUNG_AGE_MS = 10 * 60 * 1000;
+export const KEY_RETENTION_MS = 24 * 60 * 60 * 1000;
 /** An estimate of the memory that an entry occupies in addition to its key and outcome. */
 const BYTES_PER_KEY = 200;
 
@@ -21,24 +20,21 @@ export interface KeyedOutcome {
   readonly outcome: string;
 }
 
-/** A key that was dropped for lack of room, so soon that a retry may still arrive. */
-export interface EarlyDrop {
-  readonly ageMs: number;
-  /** The limit that was reached, as text. */
-  readonly limit: string;
-}
-
 export class IdempotencyKeys {
-  /** The first one since this replica was opened. It is not replicated. */
-  earlyDrop: EarlyDrop | undefined;
   #byKey = new Map<string, KeyedOutcome>();
   /** In log order from `#head` on. Finding the first entry of a Map is slow after many deletions. */
   #queue: (KeyedOutcome | undefined)[] = [];
   #head = 0;
   #bytes = 0;
 
-  /** @param onChange is called with each key that is added or forgotten */
-  constructor(private readonly onChange: (key: string) => void) {}
+  /**
+   * @param onChange is called with each key that is added or forgotten
+   * @param onDisplaced is called with each entry that is forgotten before its time
+   */
+  constructor(
+    private readonly onChange: (key: string) => void,
+    private readonly onDisplaced: (entry: KeyedOutcome) => void,
+  ) {}
 
   get(key: string): KeyedOutcome | undefined {
     return this.#byKey.get(key);
@@ -76,9 +72,9 @@ export class IdempotencyKeys {
   expire(nowMs: number): void {
     for (let oldest = this.#queue[this.#head]; oldest !== undefined; oldest = this.#queue[this.#head]) {
       const isOverLimit = this.#byKey.size > MAX_KEYS || this.#bytes > MAX_BYTES;
-      const ageMs = nowMs - oldest.timeMs;
-      if (!isOverLimit && ageMs <= MAX_AGE_MS) break;
-      if (ageMs < YOUNG_AGE_MS) this.earlyDrop ??= { ageMs, limit: this.#reachedLimit() };
+      const isExpired = nowMs - oldest.timeMs > KEY_RETENTION_MS;
+      if (!isOverLimit && !isExpired) break;
+      if (!isExpired) this.onDisplaced(oldest);
       this.#byKey.delete(oldest.key);
       this.#bytes -= sizeOf(oldest);
       this.onChange(oldest.key);
@@ -89,10 +85,6 @@ export class IdempotencyKeys {
       this.#queue = this.#queue.slice(this.#head);
       this.#head = 0;
     }
-  }
-
-  #reachedLimit(): string {
-    return this.#bytes > MAX_BYTES ? `${MAX_BYTES / 2 ** 20} MiB of keys and results` : `${MAX_KEYS} keys`;
   }
 }
 

@@ -74,4 +74,8 @@ export class MoveInSubmitter extends CommandSubmitter {
   override async isRetryOf(first: Fingerprints, call: Call): Promise<boolean> {
     return (await this.next.isRetryOf(first, call)) || isRetryIn(this.machine.previous, first, call);
   }
+
+  override hasTraceOf(key: string): boolean {
+    return super.hasTraceOf(key) || this.next.hasTraceOf(key);
+  }
 }

@@ -4,7 +4,7 @@ import { DATABASE_VERSION } from "../../../protocol/machine-version.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { AppendPosition } from "../../../raft/runtime/ports.js";
 import { noSpace } from "../../../raft/runtime/requests/request-errors.js";
-import { formatWith, isSupportedFormat } from "../../formats.js";
+import { formatWith, isDatabaseFormat, isSupportedFormat } from "../../formats.js";
 import { type CommandEntry, decodeEntry, encodeSetup, type MachineEntry } from "../../ledger/entry-format.js";
 import { startsAsWrites } from "../../ledger/writes-entry.js";
 
@@ -29,8 +29,8 @@ export function makesDatabase(entry: MachineEntry): boolean {
  * @throws RaftNodeError if it enables a format that this release does not know
  */
 export function isForDatabase(entry: MachineEntry): boolean {
-  if (entry.kind !== "setup" || entry.format < formatWith("database")) return isRequest(entry);
-  if (isSupportedFormat(entry.format)) return true;
+  if (entry.kind !== "setup") return isRequest(entry);
+  if (isSupportedFormat(entry.format)) return isDatabaseFormat(entry.format);
   throw invalid("the entry enables a version or format that the leader does not support");
 }
 
@@ -50,7 +50,8 @@ export function requestIn(
     if (hasBegun) return entry;
     throw new RaftNodeError("proposalDropped", "the state is not a database yet");
   }
-  if (!hasBegun && entry?.kind === "setup" && entry.format > formatWith("database")) throw notYetDatabase();
+  if (!hasBegun && entry?.kind === "setup" && entry.format === formatWith("indexOptions"))
+    throw notYetDatabase();
   if (mustNotGrow === true) throw noSpace("full");
   return undefined;
 }

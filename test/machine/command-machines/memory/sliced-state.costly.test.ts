@@ -237,7 +237,7 @@ test("a snapshot preserves an object that the new fields of a later release shar
   const next = defineMachine({ initial: { a: shared, b: shared }, commands });
   const { stateMachine } = await standalone(next);
   await copyState(old.stateMachine, stateMachine);
-  await applyEntry(old.stateMachine, stateMachine.setupEntry(4, true));
+  await applyEntry(old.stateMachine, stateMachine.setupEntry(stateMachine.ledger.format, true));
   for (const each of [stateMachine, old.stateMachine])
     expect(stateTexts(await snapshotOf(each))).toEqual([encodeValue({ a: shared, b: shared })]);
 });
