@@ -23,7 +23,7 @@ const END = { name: LEASE_COMMAND, input: unvalidatedCodec(LEASE_COMMAND) };
 interface LeaseLink extends NodeLink {
   readonly database: Database;
   readonly engine: Engine;
-  readonly binding: Pick<DatabaseBinding, "senderWith">;
+  readonly binding: Pick<DatabaseBinding, "senderWith" | "sendUpkeep">;
 }
 
 /** Returns a source for each table of leases, or undefined if the database has none. */
@@ -32,7 +32,8 @@ export function startLeases(link: LeaseLink): ReadonlyMap<string, LeaseSource> |
   const { leases } = database.schema;
   if (leases === undefined) return undefined;
   const node = wholeNodeOf(port);
-  new Lessor({ node, database, engine, clock: port.clock, stopped, requestEnd: expirySender(link) }).start();
+  const senders = { requestEnd: expirySender(link), sendUpkeep: binding.sendUpkeep };
+  new Lessor({ node, database, engine, clock: port.clock, stopped, ...senders }).start();
   const releases = binding.senderWith((entry, request) =>
     route.attempt(entry, request, { essential: true, alwaysForward: true }),
   );
