@@ -5,6 +5,8 @@ export type Cancel = () => void;
 
 /** A source of time and timers. */
 export interface Clock {
+  /** @internal Whether its time passes by itself. */
+  readonly isReal?: boolean | undefined;
   /** Returns a monotonic time in milliseconds, from an arbitrary origin. */
   nowMs(): number;
   after(delayMs: number, run: () => void): Cancel;

@@ -13,6 +13,7 @@ export const backgroundClock: Clock = realClock(false);
 
 function realClock(keepsAlive: boolean): Clock {
   return {
+    isReal: true,
     nowMs: () => performance.now(),
 
     after(delayMs: number, run: () => void): Cancel {

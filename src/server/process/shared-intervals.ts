@@ -23,6 +23,7 @@ export function withSharedIntervals(clock: Clock): Clock & WorkClock {
   };
   return {
     base: clock,
+    isReal: clock.isReal,
     nowMs: () => clock.nowMs(),
     after: (delayMs, run) => clock.after(delayMs, run),
     soon: (run) => clock.soon(run),

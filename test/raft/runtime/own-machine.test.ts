@@ -2,7 +2,7 @@
 
 import { assert, expect, test } from "vitest";
 import { type RaftNodeOptions, SILENT } from "../../../src/raft/runtime/options.js";
-import type { Command, SnapshotSink, StateMachine } from "../../../src/raft/runtime/ports.js";
+import type { Command, SnapshotSink, StateMachine, StateOwner } from "../../../src/raft/runtime/ports.js";
 import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { ManualClock, MemoryLog, MemoryNetwork, MemorySnapshots } from "../../../src/testing.js";
 import { gate } from "../../support/gate.js";
@@ -275,6 +275,11 @@ test.each<readonly [string, () => StateMachine, RegExp]>([
   ["has a number as its appliedIndex", () => rowsWith({ appliedIndex: { value: 0 } }), /must be a bigint/],
   ["is a plain state", () => ({ apply: () => "" }) as never, /wrap a plain state/],
   [
+    "has an async checkProposal",
+    () => rowsWith({ checkProposal: { value: async () => {} } }),
+    /checkProposal is asynchronous/,
+  ],
+  [
     "skips an empty batch",
     () => rowsWith({ apply: { value: () => [] } }),
     /set appliedIndex to its second argument, also if there are no commands/,
@@ -326,31 +331,168 @@ test("the proposer learns that its result is undefined, and the node continues",
   expect(node.status().state).toBe("running");
 });
 
-test("chunks that arrive after their write has resolved get one warning", async () => {
-  const { host, node, machine } = await started();
+/** Returns a machine whose chunks come late. It has a class of its own, because the process remembers which ones await their chunks. */
+function lateRows(host: Host, lateMs: number): Rows {
+  const machine = new (class extends Rows {})();
   machine.write = async (chunks, sink) => {
-    for (const chunk of chunks) host.clock.after(1, () => sink(chunk));
+    for (const chunk of chunks) host.clock.after(lateMs, () => sink(chunk));
   };
+  return machine;
+}
+
+/** A node waits for late chunks only if its time passes by itself. */
+function hostInRealTime(): Host {
+  const host = new Host();
+  Object.assign(host.clock, { isReal: true });
+  return host;
+}
+
+const LATE_CHUNK = "after its snapshot's write had resolved";
+
+test("a snapshot with a late chunk fails, and replaces neither the log nor its predecessor", async () => {
+  const host = hostInRealTime();
+  const correct = await host.start(new Rows());
+  await host.write(correct, ["a"]);
+  await Promise.all([correct.takeSnapshot(), host.clock.advance(1_000)]);
+  await host.resultOf(correct.stop());
+  const predecessor = host.snapshots.latest();
+  const node = await host.start(lateRows(host, 300));
+  await host.write(node, ["b"]);
+  const taking = expect(node.takeSnapshot()).rejects.toThrow(LATE_CHUNK);
+  await Promise.all([taking, host.clock.advance(1_000)]);
+  await host.resultOf(node.stop({ saveMs: 1_000 }));
+  expect(host.snapshots.latest()).toBe(predecessor);
+  expect(await host.rowsAfterRestart()).toEqual(["a", "b"]);
+});
+
+test("the log is not compacted behind a snapshot whose chunks come seconds late", async () => {
+  const host = hostInRealTime();
+  const node = await host.start(lateRows(host, 4_000), { compaction: COMPACTION });
+  await host.write(node, MANY_ROWS);
+  await host.clock.advance(60_000);
+  expect(node.snapshotFailure).toContain(LATE_CHUNK);
+  await host.resultOf(node.stop({ saveMs: 1_000 }));
+  expect(await host.rowsAfterRestart()).toEqual(MANY_ROWS);
+});
+
+test("a snapshot is withdrawn however late its chunk comes, and no other is taken", async () => {
+  const host = new Host();
+  const node = await host.start(lateRows(host, 600_000));
+  await host.write(node, ["a", "b"]);
   await host.resultOf(node.takeSnapshot());
+  await host.clock.advance(600_000);
+  expect([host.snapshots.latest(), node.metrics.counters.snapshotFailures]).toEqual([undefined, 1]);
+  expect(node.snapshotFailure).toContain(LATE_CHUNK);
+  await expect(host.resultOf(node.takeSnapshot())).rejects.toThrow(LATE_CHUNK);
+  await host.resultOf(node.stop({ saveMs: 1_000 }));
+  expect(await host.rowsAfterRestart()).toEqual(["a", "b"]);
+});
+
+test("the log is not compacted behind an incomplete snapshot that the store cannot remove", async () => {
+  const host = new Host();
+  Object.assign(host.snapshots, { removeBefore: undefined });
+  const node = await host.start(lateRows(host, 1_000));
+  await host.write(node, ["a", "b"]);
   await host.resultOf(node.takeSnapshot());
-  expect(host.warnings).toEqual([expect.stringContaining("after its snapshot's write had resolved")]);
+  await host.clock.advance(1_000);
+  await host.resultOf(node.compact());
+  expect(host.log.storage.firstIndex()).toBe(2n);
+});
+
+test("only the first snapshot of a correct machine waits, and its state is released meanwhile", async () => {
+  const host = hostInRealTime();
+  const machine = new (class extends Rows {
+    releases = 0;
+    override async snapshot() {
+      const release = (): void => {
+        this.releases += 1;
+      };
+      return { ...(await super.snapshot()), release };
+    }
+  })();
+  const node = await host.start(machine);
+  await host.write(node, ["a"]);
+  const first = node.takeSnapshot();
+  await host.clock.advance(100);
+  expect([host.snapshots.latest(), machine.releases]).toEqual([undefined, 1]);
+  await Promise.all([first, host.clock.advance(1_000)]);
+  await host.write(node, ["b"]);
+  await host.resultOf(node.takeSnapshot());
+  expect([host.snapshots.latest()?.metadata?.index, machine.releases]).toEqual([machine.appliedIndex, 2]);
+});
+
+/** Returns a host whose snapshot has this size. */
+async function hostWithSnapshot(bytes: number): Promise<Host> {
+  const host = new Host();
+  const node = await host.start(new Rows());
+  await host.write(node, ["x".repeat(bytes - 1)]);
+  await host.resultOf(node.stop({ saveMs: 1_000 }));
+  return host;
+}
+
+test("a restore that stops reading fails, also at a restart on what it has stored", async () => {
+  const host = await hostWithSnapshot(300_000);
+  const machine = rowsWith({ inMemory: { value: false } });
+  machine.restore = async (index, body) => {
+    await body[Symbol.asyncIterator]().next();
+    machine.appliedIndex = index;
+  };
+  for (const _ of ["first start", "second start"])
+    await expect(host.start(machine)).rejects.toThrow("did not read the whole snapshot");
+  expect(await host.rowsAfterRestart()).toHaveLength(1);
 });
 
 test.each([
-  [1, []],
-  [300_000, [expect.stringContaining("did not read the whole snapshot")]],
+  [100, Number.POSITIVE_INFINITY],
+  [256 * 1024 + 4, Number.POSITIVE_INFINITY],
+  [512 * 1024 + 4, Number.POSITIVE_INFINITY],
+  [256 * 1024 + 4, 1024],
 ])(
-  "a restore that reads one chunk is warned only if more follow, with a row of %i bytes",
-  async (size, warnings) => {
-    const { host, node } = await started();
-    await host.write(node, ["x".repeat(size)]);
-    await host.resultOf(node.stop({ saveMs: 1_000 }));
+  "a restore may ignore the trailer of %i bytes in all, if a read returns at most %d",
+  async (bytes, most) => {
+    const host = await hostWithSnapshot(bytes);
+    const openRead = host.snapshots.openRead.bind(host.snapshots);
+    host.snapshots.openRead = async (id) => {
+      const reader = await openRead(id);
+      return { ...reader, read: (offset, maxBytes) => reader.read(offset, Math.min(maxBytes, most)) };
+    };
     const machine = new Rows();
     machine.restore = async (index, body) => {
-      await body[Symbol.asyncIterator]().next();
+      let text = "";
+      for await (const chunk of body) {
+        text += textOf(chunk);
+        if (text.length >= bytes - 8) break;
+      }
+      machine.rows = [text.slice(0, bytes - 8)];
       machine.appliedIndex = index;
     };
     await host.start(machine);
-    expect(host.warnings).toEqual(warnings);
+    expect(machine.rows[0] === "x".repeat(bytes - 8)).toBe(true);
   },
 );
+
+test("a command whose checkProposal returns a promise is refused", async () => {
+  const { host, node, machine } = await started();
+  Object.assign(machine, { checkProposal: () => Promise.reject(new Error("no such command")) });
+  const error = await host.resultOf(errorOf(node.propose(bytesOf("d"))));
+  expect(error).toMatchObject({ code: "invalidArgument", message: expect.stringContaining("synchronous") });
+  expect(machine.rows).toEqual(["a", "b", "c"]);
+});
+
+test.each([
+  [{ clusterId: "own", nodeId: 2n }, 'belongs to node 2 of cluster "own"'],
+  [{ clusterId: "staging", nodeId: 1n }, 'belongs to node 1 of cluster "staging"'],
+])("a node does not start on the log of %o", async (identity, problem) => {
+  const log = Object.assign(new MemoryLog(), { identity });
+  await expect(new Host().start(new Rows(), { log })).rejects.toThrow(problem);
+});
+
+test("a state learns its owner from a bare node, and another cluster then refuses it", async () => {
+  const machine: StateMachine = Object.assign(new Rows(), {
+    setStateOwner: (stateOwner: StateOwner) => void Object.assign(machine, { stateOwner }),
+  });
+  const host = new Host();
+  await host.resultOf((await host.start(machine)).stop());
+  await expect(host.start(machine, { clusterId: "other" })).rejects.toThrow('group 0 of cluster "own"');
+  await host.start(machine);
+});

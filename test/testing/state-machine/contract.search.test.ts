@@ -181,3 +181,16 @@ test.each<Freedom | Mistake>(["does nothing unusual", "stores its rows before th
     expect(dirs.filter((dir) => existsSync(join(dir, "..")))).toEqual([]);
   },
 );
+
+test.each<readonly [string, object, string]>([
+  ["an async checkProposal", { checkProposal: async () => {} }, "checkProposal is asynchronous"],
+  [
+    "a checkProposal that returns a promise",
+    { checkProposal: () => Promise.reject(new Error("refused")) },
+    "checkProposal is asynchronous",
+  ],
+  ["an undeclared method evaluate", { evaluate: () => Buffer.from("ab") }, "set its usesEvaluateHook"],
+])("a machine with %s is told so, and nothing else", async (_, hooks, cause) => {
+  const open = (dir: string) => Object.assign(new TallyMachine(jsonFile(dir), "does nothing unusual"), hooks);
+  expectOnly(cause, await failuresOf(stateMachineContract(open, COMMANDS)));
+});

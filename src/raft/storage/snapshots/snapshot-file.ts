@@ -23,6 +23,8 @@ export const COMPLETE = ".snap";
 export const RECEIVED = ".body";
 export const PARTIAL = ".part";
 export const TEMPORARY = ".tmp";
+/** Suffix of a snapshot that lacks a part of the state. It is kept, because it may be the only copy of the rest. */
+export const INCOMPLETE = ".incomplete";
 
 /** Ids come from other nodes and become file names, so they must not allow path traversal. */
 const ID_PATTERN = /^[0-9A-Za-z][0-9A-Za-z_-]{0,127}$/;

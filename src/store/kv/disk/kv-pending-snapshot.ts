@@ -12,6 +12,8 @@ import type { KvPin } from "./kv-store.js";
 export class PendingSnapshot implements StateMachineSnapshot {
   readonly #pinned: Promise<KvPin>;
   #resolve: (pin: KvPin) => void = () => {};
+  /** @internal */
+  readonly awaitsChunks = true;
   #reject: (reason: Error) => void = () => {};
   #pin: KvPin | undefined;
   #isReleased = false;

@@ -13,8 +13,8 @@ const BUGS: readonly Bug[] = [
     name: "refused chunk not noticed",
     why: "a stop stores a cut snapshot as complete, if the machine does not await the sink",
     breaks: "a stored body is the whole state at its index",
-    find: "hasResolved = true; await allAccepted;",
-    replace: "hasResolved = true;",
+    find: "if (refusal !== undefined) throw refusal.error;",
+    replace: "",
   },
   {
     name: "state saved after a failure during the stop",
@@ -34,9 +34,9 @@ const BUGS: readonly Bug[] = [
     name: "log compacted without a durableIndex",
     why: "a crash loses the commands that the machine has not stored yet",
     breaks: "the state or a snapshot holds the compacted entries durably",
-    find: "if (!this.#compactsBehindSnapshots) return durableIndexOf(stateMachine) ?? 0n;",
+    find: "if (!this.#compactsBehindSnapshots) return durableIndexOf(this.parts.stateMachine) ?? 0n;",
     replace:
-      "if (!this.#compactsBehindSnapshots || stateMachine.durableIndex === undefined) return stateMachine.durableIndex;",
+      "if (!this.#compactsBehindSnapshots || this.parts.stateMachine.durableIndex === undefined) return this.parts.stateMachine.durableIndex;",
   },
   {
     name: "early return at the last command refused",

@@ -35,7 +35,7 @@ async function afterSlowCommand(size: number, options: Options = {}) {
       return command;
     };
     const parts: TestOptions & Partial<RaftNodeOptions> = {
-      stateMachine: Object.assign(new NotebookMachine(), { evaluate }),
+      stateMachine: Object.assign(new NotebookMachine(), { evaluate, usesEvaluateHook: true }),
       clock: intercept(clock, {
         nowMs: () => Math.max(clock.nowMs(), blockedUntilMs.get(id) ?? 0),
         every: (periodMs, run) => clock.every(periodMs, () => isBlocked(id) || run()),

@@ -209,6 +209,7 @@ function machineOf(clock: EventLoopClock, workload: Workload, leads: () => boole
       return appliedIndex;
     },
     durableIndex: 0n,
+    usesEvaluateHook: true,
     evaluate: kind === "evaluating" ? evaluate : undefined,
     apply(commands, upTo) {
       const finish = (): Uint8Array[] => {

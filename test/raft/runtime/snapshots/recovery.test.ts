@@ -36,7 +36,7 @@ async function diskWithSnapshot(membership = bootstrapMembership(IDS)): Promise<
 
 /** Runs recovery, and lets the pending disk writes complete. */
 async function recovered({ clock, ...parts }: Disk, stateMachine: NotebookMachine): Promise<Membership> {
-  const recovering = recover({ id: 1n, ...parts, stateMachine, logger: SILENT });
+  const recovering = recover({ id: 1n, clusterId: "test", ...parts, stateMachine, logger: SILENT });
   recovering.catch(() => {});
   await clock.settle();
   return recovering;
@@ -80,7 +80,14 @@ test("a new group's node advances its state to the start of the log first", asyn
   const stateMachine = new NotebookMachine();
   stateMachine.gate = setImmediate();
   const log = MemoryLog.bootstrap(new ManualClock(), bootstrapMembership(IDS));
-  await recover({ id: 1n, log, snapshots: new MemorySnapshots(), stateMachine, logger: SILENT });
+  await recover({
+    id: 1n,
+    clusterId: "test",
+    log,
+    snapshots: new MemorySnapshots(),
+    stateMachine,
+    logger: SILENT,
+  });
   expect([stateMachine.appliedIndex, stateMachine.restoredAt]).toEqual([1n, []]);
 });
 
@@ -119,7 +126,9 @@ test("a state is not cleared for a snapshot in which the state machine finds dam
 test.each([
   [
     "does not advance the index",
-    async () => {},
+    async (_: bigint, body: AsyncIterable<Uint8Array>) => {
+      for await (const _chunk of body);
+    },
     "the state machine is at index 0 after a snapshot at 50 was restored",
   ],
   ["throws", () => Promise.reject(new Error("no space")), "no space"],
@@ -205,7 +214,7 @@ test.each([
   const append = vi.spyOn(log, "append");
   const started = vi.fn();
   const stateMachine = new NotebookMachine({ appliedIndex: state, commands: [] });
-  void recover({ id: 1n, log, snapshots, stateMachine, logger: SILENT }).then(started);
+  void recover({ id: 1n, clusterId: "test", log, snapshots, stateMachine, logger: SILENT }).then(started);
   await clock.settle();
   expect(log.waiting).toEqual([write]);
   expect(append).not.toHaveBeenCalledWith(expect.objectContaining({ mustSync: false }));
