@@ -42,7 +42,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByLabel("Value to write").fill("hello world");
     await page.getByRole("button", { name: "Write" }).click();
     await runUntil(page, "Entry 3 is committed");
-    await page.getByTitle("Entry 3 of term 2: hello-world, committed applied").first().waitFor();
+    await page.getByTitle("Entry 3 of term 2: hello world, committed applied").first().waitFor();
 
     await node(page, 2).click();
     await page.getByRole("button", { name: "Cut its power" }).click();
@@ -75,7 +75,8 @@ describe.runIf(hasBrowser)("the playground", () => {
 
   test("shares a session as a link and as a test", async () => {
     const page = await open(`${url}#story=split-network`, { acceptDownloads: true });
-    await page.getByLabel("Step", { exact: true }).fill("30");
+    await page.getByLabel("Step", { exact: true }).fill("3");
+    const position = await page.getByText(/^3 \/ \d\d+$/).textContent();
     await page.getByRole("button", { name: "Share" }).click();
     const [download] = await Promise.all([
       page.waitForEvent("download"),
@@ -88,7 +89,22 @@ describe.runIf(hasBrowser)("the playground", () => {
     const link = await page.getByLabel("Link").inputValue();
     await page.goto("about:blank");
     await page.goto(link);
-    await page.getByText("1 / 30").waitFor();
+    await page.getByText(`${position}`, { exact: true }).waitFor();
+  });
+
+  test("writes a value as it was typed, or refuses it", async () => {
+    const page = await open(`${url}#story=first-steps`);
+    await page.getByLabel("Step", { exact: true }).fill("20");
+    const field = page.getByLabel("Value to write");
+    for (const value of ["x=1", "🚀"]) {
+      await field.fill(value);
+      await field.press("Enter");
+      await page.getByTitle(`: ${value}`).waitFor();
+    }
+    await field.fill("f(x)");
+    await field.press("Enter");
+    await page.getByText("Error: a value cannot contain parentheses").waitFor();
+    expect(await field.inputValue()).toBe("f(x)");
   });
 
   test("restores the previous session after opening a story or reloading", async () => {

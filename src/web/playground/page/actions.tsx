@@ -9,6 +9,11 @@ import { Close } from "./close.js";
 import type { Playground } from "./controller.js";
 import { NodeActions } from "./node-actions.js";
 
+/** A word that a story's command keeps as it is. */
+const WORD = /^(?!=)[^\s()\\]+$/;
+const UNWRITABLE =
+  "a value cannot contain parentheses, backslashes, repeated spaces, or a word that begins with =";
+
 export function Actions({ playground }: { playground: Playground }) {
   const { choice, view } = playground;
   const flight =
@@ -115,7 +120,9 @@ function Write({ playground }: { playground: Playground }) {
       class="write"
       onSubmit={(event) => {
         event.preventDefault();
-        if (leader !== undefined) playground.do(`propose ${leader.id} ${wordOf(text) || next}`);
+        const value = text.trim() || next;
+        if (!value.split(" ").every((word) => WORD.test(word))) return playground.refuse(UNWRITABLE);
+        if (leader !== undefined) playground.do(`propose ${leader.id} ${value}`);
         setText("");
       }}
     >
@@ -131,11 +138,6 @@ function Write({ playground }: { playground: Playground }) {
       </button>
     </form>
   );
-}
-
-/** Turns a text into a single word that is valid in a story command. */
-function wordOf(text: string): string {
-  return text.trim().replaceAll(/[^\p{L}\p{M}\p{N}_.-]+/gu, "-");
 }
 
 function Split({ ids, split }: { ids: readonly NodeId[]; split: (side: readonly NodeId[]) => void }) {

@@ -43,21 +43,23 @@ export function openStory(playground: Playground, name: string): void {
 }
 
 /**
- * Opens `#story=NAME` or `#play=PACKED`. An empty fragment, as after going back, opens a new cluster. If the story cannot be
+ * Opens `#story=NAME` or `#play=PACKED&at=STEP`. An empty fragment, as after going back, opens a new cluster. If the story cannot be
  * opened, the current one stays.
  */
 export async function openUrl(playground: Playground): Promise<void> {
   const { hash } = location;
-  const [kind, value = ""] = hash.slice(1).split("=");
+  const fields = new URLSearchParams(hash.slice(1));
+  const [story, packed] = [fields.get("story"), fields.get("play")];
   if (playground.steps.length === 0 || hash === "") openNew(playground, 5, FIRST_SEED);
-  if (kind === "story") openStory(playground, value);
-  if (kind === "play") await openPacked(playground, value);
+  if (story !== null) openStory(playground, story);
+  else if (packed !== null) await openPacked(playground, packed, fields.get("at") ?? "");
 }
 
-async function openPacked(playground: Playground, packed: string): Promise<void> {
+async function openPacked(playground: Playground, packed: string, step: string): Promise<void> {
+  const at = /^\d+$/.test(step) ? Number(step) : 1;
   try {
-    playground.open(readStory(await unpack(packed), "the link"), "From a link", 1);
-    history.replaceState(null, "", `#play=${packed}`);
+    playground.open(readStory(await unpack(packed), "the link"), "From a link", at);
+    history.replaceState(null, "", `#play=${packed}&at=${at}`);
   } catch (error) {
     playground.refuse(messageOf(error));
   }

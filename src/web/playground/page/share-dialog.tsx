@@ -15,11 +15,11 @@ export function ShareDialog({ playground, close }: { playground: Playground; clo
   const [isCopied, setCopied] = useState(false);
   const [problem, setProblem] = useState<string>();
   const field = useRef<HTMLInputElement>(null);
-  const steps = playground.steps.slice(0, playground.at);
+  const { steps, at } = playground;
   useEffect(() => {
     const write = async () => {
       const address = new URL(location.href);
-      address.hash = `play=${await pack(writeShort(steps))}`;
+      address.hash = `play=${await pack(writeShort(steps))}&at=${at}`;
       setLink(address.href);
     };
     write().catch(() => setProblem("This is too long for a link. Save it as a file."));
@@ -37,7 +37,7 @@ export function ShareDialog({ playground, close }: { playground: Playground; clo
   return (
     <Dialog title="Share" close={close}>
       <h3>A link</h3>
-      <p>The link contains every step so far. Nothing is stored on a server.</p>
+      <p>The link contains every step, and opens at the current one. Nothing is stored on a server.</p>
       <p class="link">
         <input
           ref={field}

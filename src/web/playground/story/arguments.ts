@@ -7,7 +7,7 @@ import {
   type ConfigInput,
   type NodeId,
 } from "../../../raft/core/index.js";
-import type { DatadrivenArg } from "./cases.js";
+import { type DatadrivenArg, writtenArg } from "./cases.js";
 import { randomIntOf } from "./random.js";
 
 const MAX_NUMBER = 1_000_000_000;
@@ -43,11 +43,10 @@ export class Arguments {
     return this.#plain((given) => given === word).length > 0;
   }
 
-  /** Everything after the node number, including other numbers. This is the text of a proposal or a read. */
+  /** Everything after the node number, including other numbers and `x=1`. This is the text of a proposal or a read. */
   get text(): string {
-    return this.#plain(() => true)
-      .slice(1)
-      .join(" ");
+    for (const arg of this.#args) this.#used.add(arg);
+    return this.#args.slice(1).map(writtenArg).join(" ");
   }
 
   #plain(isWanted: (word: string) => boolean, most = Number.POSITIVE_INFINITY): string[] {

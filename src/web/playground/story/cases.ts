@@ -87,6 +87,13 @@ export function parseCommand(text: string, place?: string): Pick<DatadrivenCase,
   return parseDirective(text.trim(), fail);
 }
 
+/** Returns an argument as it is written in a command. */
+export function writtenArg({ key, values }: DatadrivenArg): string {
+  const [value] = values;
+  if (value === undefined) return key;
+  return /\s/.test(value) || values.length > 1 ? `${key}=(${values.join(", ")})` : `${key}=${value}`;
+}
+
 function parseDirective(
   directive: string,
   fail: (why: string) => DatadrivenSyntaxError,

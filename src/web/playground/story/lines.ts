@@ -3,7 +3,13 @@
 
 import { messageOf } from "../../../util/thrown.js";
 import { Arguments } from "./arguments.js";
-import { type DatadrivenArg, type DatadrivenCase, DatadrivenSyntaxError, parseCommand } from "./cases.js";
+import {
+  type DatadrivenArg,
+  type DatadrivenCase,
+  DatadrivenSyntaxError,
+  parseCommand,
+  writtenArg,
+} from "./cases.js";
 import { parseTranscript, transcribe } from "./transcript.js";
 
 export interface Line {
@@ -60,12 +66,6 @@ function ticksOf(args: readonly DatadrivenArg[], place: string): number {
   } catch (error) {
     throw new DatadrivenSyntaxError(`${place}: ${messageOf(error)}`);
   }
-}
-
-function writtenArg({ key, values }: DatadrivenArg): string {
-  const [value] = values;
-  if (value === undefined) return key;
-  return /\s/.test(value) || values.length > 1 ? `${key}=(${values.join(", ")})` : `${key}=${value}`;
 }
 
 /** Writes the short form: one command per line, with comments. Consecutive ticks are joined into one `run`. */

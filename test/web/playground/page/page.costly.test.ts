@@ -7,7 +7,7 @@ import { App } from "../../../../src/web/playground/page/app.js";
 import { Playground } from "../../../../src/web/playground/page/controller.js";
 import { openUrl } from "../../../../src/web/playground/page/open-story.js";
 import { pack } from "../../../../src/web/playground/session/link.js";
-import { readStory } from "../../../../src/web/playground/story/lines.js";
+import { readStory, writeShort } from "../../../../src/web/playground/story/lines.js";
 import { type ConsolePage, openPage } from "../../console/support/console-page.js";
 import { all, fire, setVisibility } from "../../console/support/dom.js";
 
@@ -83,7 +83,7 @@ test("copies a link, or selects it if the clipboard is blocked", async () => {
   await page.press("Copy");
   await page.says("Copied");
   await page.hides("The browser blocked the clipboard.");
-  expect(copied).toEqual([`http://node/#play=${packed}`]);
+  expect(copied).toEqual([`http://node/#play=${packed}&at=4`]);
 });
 
 test("a story too long for a link is saved as a file, whose URL lasts a minute", async () => {
@@ -130,12 +130,29 @@ test("message shortcuts show an error without a selection, until the next action
   playground.pause();
 });
 
+test("a value is written as it was typed, also in a link, or is refused", async () => {
+  const { page, playground } = await openPlayground();
+  const write = async (value: string) => {
+    await page.enter("Value to write", value);
+    await page.press("Write");
+  };
+  const kept = ["x=1", "x=", "a==b,c", "🚀", '"7" #8'];
+  for (const value of kept) await write(value);
+  for (const value of ["f(x)", "=1", "a  b", "a\\"]) {
+    await write(value);
+    await page.says("Error: a value cannot contain");
+  }
+  location.hash = `#play=${await pack(writeShort(playground.steps))}&at=99`;
+  await openUrl(playground);
+  expect(playground.leader?.entries.slice(1).map(({ text }) => text)).toEqual(kept);
+});
+
 test("selects a message, and acts on it with buttons and shortcuts", async () => {
   const { page, playground, last, key } = await openPlayground();
   const message = "From node 1 to node 2: New entries";
   await page.enter("Value to write", " नमस्ते जग ");
   await page.press("Write");
-  expect(last()).toBe("propose 1 नमस्ते-जग");
+  expect(last()).toBe("propose 1 नमस्ते जग");
   await page.press(message);
   await page.says("Node 1 to node 2: “New entries”");
   await page.press(message);
