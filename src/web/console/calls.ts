@@ -4,6 +4,7 @@ import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
 import {
   AccessService,
+  ErrorDetail_Outcome,
   ErrorDetailSchema,
   KvService,
   RaftAdminService,
@@ -38,6 +39,7 @@ export function messageOf(error: unknown): string {
   if (isOutOfReach(error)) return "The node does not respond.";
   if (reasonOf(error) === "noLeader") return "This needs a leader, and there is none now.";
   if (code === Code.DeadlineExceeded) return "The request timed out.";
+  if (code === Code.Canceled) return "The request was canceled.";
   return sentence(rawMessage);
 }
 
@@ -46,11 +48,41 @@ export function isOutOfReach(error: unknown): boolean {
   return ConnectError.from(error).cause instanceof TypeError;
 }
 
-/** Returns true if the node is unreachable, has no leader or is overloaded, so that a retry may succeed. */
-export function isTransient(error: unknown): boolean {
+/** Returns true if the node is unreachable, does not respond in time, or has no leader for a call that needs one. */
+export function isUnavailable(error: unknown): boolean {
   const { code } = ConnectError.from(error);
-  const isUnreachable = isOutOfReach(error) || code === Code.Unavailable || code === Code.DeadlineExceeded;
-  return isUnreachable || reasonOf(error) === "inboxFull";
+  return isOutOfReach(error) || code === Code.Unavailable || code === Code.DeadlineExceeded;
+}
+
+/** Returns true if the node is unavailable or overloaded, so that a retry may succeed. */
+export function isTransient(error: unknown): boolean {
+  return isUnavailable(error) || reasonOf(error) === "inboxFull";
+}
+
+/** The codes with which a node or a proxy refuses a call before it runs. */
+const REFUSALS: readonly Code[] = [
+  Code.InvalidArgument,
+  Code.PermissionDenied,
+  Code.ResourceExhausted,
+  Code.Unauthenticated,
+  Code.Unimplemented,
+];
+
+/** Returns true if a write that has failed with this error may take effect all the same, now or later. */
+export function isOutcomeUnknown(error: unknown): boolean {
+  if (!(error instanceof ConnectError)) return false;
+  const [detail] = error.findDetails(ErrorDetailSchema);
+  return detail === undefined
+    ? !REFUSALS.includes(error.code)
+    : detail.outcome === ErrorDetail_Outcome.UNKNOWN;
+}
+
+/** Like `messageOf`, for a call that changes something. */
+export function messageOfWrite(error: unknown): string {
+  const message = messageOf(error);
+  return isOutcomeUnknown(error)
+    ? `${message} The outcome is unknown: the change may have been applied, or may still be.`
+    : message;
 }
 
 /** Turns a node's message, which starts in lower case and has no full stop, into a sentence. */

@@ -7,6 +7,7 @@ import { KeysPage } from "./keys/keys-page.js";
 import { useIsStale } from "./keys/read-fresh.js";
 import { LeasesPage } from "./leases/leases-page.js";
 import { OperatePage } from "./operate/operate-page.js";
+import { LostNode } from "./parts/lost-node.js";
 import { linkTo, useRoute } from "./router.js";
 import type { Rights } from "./session.js";
 import { StateBrowser } from "./state/state-browser.js";
@@ -43,13 +44,18 @@ export function ClusterConsole(session: ConsoleProps) {
           This token has no access here: it needs the role {HAS_STORE && "client, "}metrics or admin.
         </p>
       )}
-      {page?.path !== "cluster" && (
+      <LostNode
+        polled={cluster}
+        reports={cluster.response}
+        shownAt={page?.path === "cluster" ? undefined : linkTo("cluster")}
+      />
+      {page?.path !== "cluster" && cluster.problem === undefined && (
         <ErrorNotice cluster={cluster} isStale={page?.path === "keys" && isStale} />
       )}
       {page?.path === "cluster" && <ClusterPage cluster={cluster} />}
-      {page?.path === "keys" && <KeysPage selected={route.rest} rights={rights} />}
+      {page?.path === "keys" && <KeysPage selected={route.rest} rights={rights} isDown={cluster.isDown} />}
       {page?.path === "state" && (
-        <StateBrowser key={route.rest} path={route.segments} linkOf={(path) => linkTo("state", ...path)} />
+        <StateBrowser path={route.segments} linkOf={(path) => linkTo("state", ...path)} />
       )}
       {page?.path === "operate" && <OperatePage cluster={cluster} />}
       {page?.path === "leases" && <LeasesPage mayWrite={rights.writesKeys} />}
@@ -64,16 +70,16 @@ interface ErrorNoticeProps {
 }
 
 /** Warns about problems that users should know of before they act. */
-function ErrorNotice({ cluster: { response, problem }, isStale }: ErrorNoticeProps) {
+function ErrorNotice({ cluster: { response }, isStale }: ErrorNoticeProps) {
   const isLed = response === undefined || leaderOf(response) !== undefined;
-  if (problem === undefined && isLed) {
+  if (isLed) {
     return isStale ? (
       <p class="notice bad trouble">No leader has responded: this data may be stale.</p>
     ) : null;
   }
   return (
     <p class="notice bad trouble">
-      {problem ?? "The cluster has no leader: nothing can be written, and this data may be stale."}{" "}
+      The cluster has no leader: nothing can be written, and this data may be stale.{" "}
       <a href={linkTo("cluster")}>See why</a>
     </p>
   );

@@ -146,7 +146,7 @@ describe.runIf(hasBrowser)("the keys page", () => {
         },
         { times: 1 },
       );
-    const lost = page.getByText("The node does not respond.");
+    const lost = page.getByText("The node does not respond. The outcome is unknown");
     await loseResponse("Set");
     await button(page, "Edit").click();
     await page.getByRole("textbox", { name: "Value" }).fill("new");
@@ -162,9 +162,7 @@ describe.runIf(hasBrowser)("the keys page", () => {
     const sure = page.getByRole("dialog").getByRole("button", { name: "Delete" });
     await sure.click();
     await lost.waitFor();
-    await sure.click();
-    await page.getByRole("dialog").waitFor({ state: "detached" });
-    await page.getByText("listening").waitFor();
+    await page.getByText("There is no such key.").waitFor();
     expect(await client.get("doubt")).toBeUndefined();
   });
 
@@ -207,3 +205,36 @@ describe.runIf(hasBrowser)("the keys page", () => {
     await page.getByText("The value is empty.").waitFor();
   });
 });
+
+test.runIf(hasBrowser)(
+  "the tree keeps its place, and follows its own and other clients' changes",
+  async () => {
+    const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
+    const client = clientOf(cluster.endpoints);
+    await Promise.all(Array.from({ length: 250 }, (_, at) => client.set(`key-${100 + at}`, "value")));
+    const page = await open(url(1n, "keys"));
+    const tree = page.locator("aside");
+    const row = (name: string) => tree.getByRole("link", { name, exact: true });
+    await button(page, "Show more").click();
+    await row("key-280").click();
+    const scrolled = await tree.evaluate(({ scrollTop }) => scrollTop);
+    await button(page, "Delete").click();
+    await page.getByRole("dialog").getByRole("button", { name: "Delete" }).click();
+    await row("key-280").waitFor({ state: "detached" });
+    expect([await tree.getByRole("link").count(), await tree.evaluate(({ scrollTop }) => scrollTop)]).toEqual(
+      [200, scrolled],
+    );
+
+    await client.set("key-281a", "value");
+    await client.delete("key-282");
+    await page.getByLabel("Live changes").getByText("key-282").waitFor();
+    await row("key-281a").waitFor();
+    await row("key-282").waitFor({ state: "detached" });
+
+    await button(page, "New").click();
+    await page.getByLabel("Key", { exact: true }).fill("zone/last");
+    await button(page, "Save").click();
+    await row("last").waitFor();
+    expect(await tree.getByRole("link").count()).toBe(201);
+  },
+);

@@ -1,4 +1,5 @@
 import { expect, onTestFinished, test } from "vitest";
+import { runInProcess } from "../../cli/recorded-output.js";
 import { clientOf } from "../../support/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { startConsoles } from "./support/console-cluster.js";
@@ -15,11 +16,11 @@ test.runIf(hasBrowser)("a lock passes to the next waiter when the holder's lease
   const second = client.lock(LOCK);
   const page = await open(url(1n, "leases"));
   const lock = page.getByRole("row", { name: `${LOCK} lease` });
-  const hex = first.lease.id.toString(16);
-  await lock.getByRole("link", { name: `lease ${hex}` }).waitFor();
+  const { id } = first.lease;
+  await lock.getByRole("link", { name: `lease ${id}` }).waitFor();
   await lock.getByText("1", { exact: true }).waitFor();
   await page
-    .getByRole("row", { name: new RegExp(`^${hex} `) })
+    .getByRole("row", { name: new RegExp(`^${id} `) })
     .getByRole("button", { name: "Revoke" })
     .click();
   await page.getByText("Its key is deleted immediately.").waitFor();
@@ -32,9 +33,29 @@ test.runIf(hasBrowser)("a lock passes to the next waiter when the holder's lease
   });
   await page.getByRole("dialog").getByRole("button", { name: "Revoke" }).click();
   const { lease } = await second;
-  await lock.getByRole("link", { name: `lease ${lease.id.toString(16)}` }).waitFor();
+  await lock.getByRole("link", { name: `lease ${lease.id}` }).waitFor();
   await lock.getByText("none").waitFor();
   expect(first.signal.aborted || lease.id !== first.lease.id).toBe(true);
   await page.setViewportSize({ width: 390, height: 844 });
   await expect.poll(() => page.evaluate("document.documentElement.scrollWidth")).toBe(390);
+});
+
+test.runIf(hasBrowser)("a lease has the id that the command prints and accepts", async () => {
+  const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
+  const command = (...args: string[]) => runInProcess(...args, "-e", cluster.address(1n));
+  for (const id of ["16", "10"]) {
+    await command("lease", "grant", "--id", id, "--ttl-ms", "7200000");
+    await command("put", `of-${id}`, "value", "--lease", id);
+  }
+  const page = await open(url(1n, "leases"));
+  const row = (key: string) => page.getByRole("row", { name: key });
+  const shown = await row("of-16").getByRole("rowheader").textContent();
+  expect(shown).toBe("16");
+  await row("of-16")
+    .getByText(/^1 h 5\d min of 2 h$/)
+    .waitFor();
+  await command("lease", "revoke", `${shown}`);
+  await row("of-16").waitFor({ state: "detached" });
+  await row("of-10").getByRole("link").click();
+  expect(await page.getByText("Attached to lease").locator("+ dd").textContent()).toBe("10");
 });

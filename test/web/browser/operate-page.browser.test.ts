@@ -37,7 +37,7 @@ test.runIf(hasBrowser)(
     await page.unrouteAll({ behavior: "wait" });
     expect(await dialog.getByRole("combobox").inputValue()).toBe(`${serving}`);
     await confirm("Transfer");
-    await page.getByRole("status").getByText(`Node ${serving} leads.`).waitFor();
+    await page.getByRole("status").getByText(`Leadership was transferred to node ${serving}.`).waitFor();
     await closed();
 
     await row(first).getByRole("button", { name: "Replace" }).click();

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { defineMachine, embedRaftNode, startRaftHost } from "../../../src/index.js";
+import { z } from "zod";
+import { defineDatabase, defineMachine, embedRaftNode, startRaftHost, table } from "../../../src/index.js";
 import { jobNodeOptions } from "../../server/jobs.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 
@@ -44,4 +45,61 @@ test.runIf(hasBrowser)("the page of a group links to each value of its state in 
   await page.getByRole("link", { name: MARKUP }).click();
   await page.reload();
   expect(await page.locator("pre").textContent()).toBe("7n");
+});
+
+test.runIf(hasBrowser)("the search finds keys of each type, and a row leads back to its page", async () => {
+  const machine = defineDatabase({
+    strict: true,
+    tables: {
+      digits: table<string, number>(),
+      bigints: table<bigint, number>(),
+      tuples: table<[string, number], number>(),
+    },
+    commands: {
+      fill: {
+        input: z.number(),
+        apply: ({ digits, bigints, tuples }, rows) => {
+          for (let at = 0; at < rows; at += 1) {
+            digits.put(`${11_500 + at}`, at);
+            bigints.put(BigInt(at), at);
+            tuples.put([`topic-${at % 5}`, at], at);
+          }
+        },
+      },
+    },
+  });
+  await using node = await embedRaftNode({ ...(await jobNodeOptions()), machine });
+  await node.commands.fill(300);
+  const page = await open(`http://127.0.0.1:${node.httpAddress?.port}/`);
+  await page.getByText("database", { exact: true }).waitFor();
+  const link = (name: string) => page.getByRole("link", { name, exact: true });
+  const firstKey = (key: string) =>
+    page.locator("tbody tr").first().getByText(key, { exact: true }).waitFor();
+  const search = async (text: string) => {
+    await page.getByRole("searchbox").fill(text);
+    await page.keyboard.press("Enter");
+  };
+  for (const [name, typed, key] of [
+    ["digits", "11659", '"11659"'],
+    ["tuples", "topic-3", '["topic-3",3]'],
+    ["bigints", "237", "237n"],
+  ] as const) {
+    await link("State").first().click();
+    await link(name).click();
+    await search(typed);
+    await firstKey(key);
+    expect(await page.getByText("no such key").count()).toBe(0);
+  }
+  await search("x".repeat(2_000));
+  await page.locator(".notice.bad").waitFor();
+  await search("-1");
+  await page.getByText("There is no such key.").waitFor();
+
+  await page.getByRole("button", { name: "Next" }).click();
+  for (const goBack of [() => page.goBack(), () => link("bigints").click()]) {
+    await link("150n").click();
+    await page.locator("pre").getByText("150").waitFor();
+    await goBack();
+    await firstKey("100n");
+  }
 });

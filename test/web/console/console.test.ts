@@ -30,6 +30,14 @@ describe("keys", () => {
     expect(visible("👩‍🚀 ü")).toBe("👩‍🚀 ü");
   });
 
+  test("keeps flags and the joiners of a word, but not the same characters elsewhere", () => {
+    const kept = "🏴\u{e0067}\u{e0062}\u{e0077}\u{e006c}\u{e0073}\u{e007f} می\u200cخواهم";
+    expect(visible(kept)).toBe(kept);
+    expect(visible("🏴\u{e0068}\u{e007f} a\u200cb\u200d")).toBe(
+      "🏴\\u{e0068}\\u{e007f} a\\u{200c}b\\u{200d}",
+    );
+  });
+
   test("names that differ only in whitespace look different", () => {
     expect(visibleName("a b/c d")).toBe("a b/c d");
     expect(visibleName(" ")).toBe("\\u{20}");
@@ -121,7 +129,13 @@ test("merges the load of successive leaders into one series", () => {
 
 test("formats sizes and durations compactly", () => {
   expect([0, 1_023, 1_536, 5 * 1024 ** 3].map(bytes)).toEqual(["0 B", "1023 B", "1.5 KiB", "5 GiB"]);
-  expect([900, 61_000, 86_400_000, 200_000_000].map(duration)).toEqual(["0 s", "1 min", "1 day", "2 days"]);
+  expect([900, 61_000, 7_085_000, 86_460_000, 200_000_000].map(duration)).toEqual([
+    "0 s",
+    "1 min 1 s",
+    "1 h 58 min",
+    "1 day",
+    "2 days 7 h",
+  ]);
 });
 
 describe("value preview", () => {

@@ -111,7 +111,7 @@ test("shows the status and problems of each node, and marks stale data", async (
     return [cell?.textContent, cell?.querySelector("span")?.getAttribute("class")];
   };
   expect(await certificates(NOW_MS + 14n * DAY_MS)).toEqual(["expire in 14 days", null]);
-  expect(await certificates(NOW_MS + 14n * DAY_MS - 1n)).toEqual(["expire in 13 days", "warning-text"]);
+  expect(await certificates(NOW_MS + 14n * DAY_MS - 1n)).toEqual(["expire in 13 days 23 h", "warning-text"]);
   expect(await certificates(NOW_MS)).toEqual(["expired", "bad-text"]);
 
   page.intercept(outOfReach);
@@ -160,27 +160,27 @@ test("shows current leases and locks, and revoking a lease deletes its keys", as
     await others.set({ key, leaseId });
   }
   const page = await openConsole(routes, "#/leases");
-  await page.says("lease 1a");
+  await page.says("lease 26");
   const [lock, ...leases] = rowsOf();
-  expect(lock).toMatchObject({ name: "jobs", "Held by": "lease 1a", Waiting: "1lease 2b" });
+  expect(lock).toMatchObject({ name: "jobs", "Held by": "lease 26", Waiting: "1lease 43" });
   expect(leases.map(({ name, Keys }) => [name, Keys])).toEqual([
-    ["1a", "jobs/1a-0123456789abcdef"],
-    ["2b", "jobs/2b-0123456789abcdef"],
-    ["3c", "service"],
+    ["26", "jobs/1a-0123456789abcdef"],
+    ["43", "jobs/2b-0123456789abcdef"],
+    ["60", "service"],
   ]);
-  expect(leases[0]?.["Time left"]).toMatch(/^(1|2) min of 2 min$/);
+  expect(leases[0]?.["Time left"]).toMatch(/^(1 min \d+ s|2 min) of 2 min$/);
   await page.press("Revoke");
   await page.says("Its key is deleted immediately.");
   await page.press("Revoke", "dialog");
-  await page.hides("lease 1a");
-  expect(rowsOf()[0]).toMatchObject({ name: "jobs", "Held by": "lease 2b", Waiting: "none" });
+  await page.hides("lease 26");
+  expect(rowsOf()[0]).toMatchObject({ name: "jobs", "Held by": "lease 43", Waiting: "none" });
   expect(await textOf("jobs/1a-0123456789abcdef")).toBeUndefined();
   await others.revokeLease({ leaseId: 0x3cn });
   await page.hides("service");
 
   page.intercept(outOfReach);
   await page.says("The node does not respond. This data is as of");
-  expect(page.text()).toContain("lease 2b");
+  expect(page.text()).toContain("lease 43");
   page.intercept(undefined);
   await page.hides("This data is as of");
   setVisibility("hidden");
@@ -329,7 +329,8 @@ test("shows a paused backfill with its row and error as text", async () => {
     router.service(AccessService, { whoAmI: () => ({ roles: ["metrics"] }) });
     router.service(RaftMetricsService, { cluster: () => ({ id: 1n, nodes: [{ id: 1n, metrics }] }) });
   });
-  await page.says("machine database, enabled database");
+  await page.says("backfill fill");
+  expect(rowsOf()).toContainEqual(expect.objectContaining({ Version: "1.2.3 database" }));
   expect(rowsOf()).toContainEqual({
     name: "backfill fill",
     State: "paused",

@@ -3,6 +3,7 @@
 import { type ClusterResponse, type NodeReport, Role } from "../../../gen/service_pb.js";
 import { EXPIRY_WARNING_MS } from "../../../protocol/certificate-expiry.js";
 import { count, duration } from "../parts/format.js";
+import { asSilent } from "../parts/lost-node.js";
 import { UsageCells } from "../parts/usage-cells.js";
 import { leaderOf, membersOf } from "./reports.js";
 
@@ -15,7 +16,13 @@ const ROLE_NAMES: Readonly<Record<Role, string>> = {
   [Role.LEARNER]: "learner",
 };
 
-export function NodeTable({ response }: { readonly response: ClusterResponse }) {
+export interface NodeTableProps {
+  readonly response: ClusterResponse;
+  /** True if the node that served the page no longer responds. */
+  readonly isDown: boolean;
+}
+
+export function NodeTable({ response, isDown }: NodeTableProps) {
   const commit = leaderOf(response)?.commit;
   const members = new Set(membersOf(response).map(({ id }) => id));
   return (
@@ -37,7 +44,7 @@ export function NodeTable({ response }: { readonly response: ClusterResponse }) 
           {response.nodes.map((node) => (
             <NodeRow
               key={`${node.id}`}
-              node={node}
+              node={isDown && node.id === response.id ? asSilent(node) : node}
               commit={commit}
               isServing={node.id === response.id}
               isMember={members.has(node.id)}

@@ -57,7 +57,7 @@ export function GroupPage({ id, nodes, isUnreachable, statePath }: GroupPageProp
   const isTyped = response.metrics.some((own) => own.machineVersion !== undefined);
   return (
     <>
-      <section class="panel section">
+      <section class={problem === undefined || isUnreachable ? "panel section" : "panel section stale"}>
         <h2>Group {`${id}`}</h2>
         {!isUnreachable && <AsOf polled={polled} />}
         <table class="cards group-members">
@@ -80,12 +80,7 @@ export function GroupPage({ id, nodes, isUnreachable, statePath }: GroupPageProp
       </section>
       <DatabaseTasks list={tasksOfGroup(response.metrics)} />
       {isTyped && statePath !== undefined && (
-        <StateBrowser
-          key={statePath.join("/")}
-          groupId={id}
-          path={statePath}
-          linkOf={(path) => linkTo("groups", `${id}`, ...path)}
-        />
+        <StateBrowser groupId={id} path={statePath} linkOf={(path) => linkTo("groups", `${id}`, ...path)} />
       )}
       {response.metrics.length === 0 && (
         <p class="hint">The console of a node that runs this group shows more about it.</p>

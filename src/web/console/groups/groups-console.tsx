@@ -5,11 +5,13 @@ import { host } from "../calls.js";
 import type { ConsoleProps } from "../cluster-console.js";
 import { Frame, type Page } from "../frame.js";
 import { DatabaseTasks } from "../parts/database-tasks.js";
+import { parseId } from "../parts/ids.js";
+import { LostNode } from "../parts/lost-node.js";
 import { usePolled } from "../parts/use-polled.js";
 import { useRoute } from "../router.js";
 import { GroupPage } from "./group-page.js";
 import { GroupRisks } from "./group-risks.js";
-import { GroupSearch, groupIdOf } from "./group-search.js";
+import { GroupSearch } from "./group-search.js";
 import { NodeCounts } from "./node-counts.js";
 import { OperationProgress } from "./operation-progress.js";
 import { UnhealthyGroups } from "./unhealthy-groups.js";
@@ -18,14 +20,15 @@ const GROUPS: Page = { path: "groups", name: "Groups", isOpen: ({ seesCluster })
 
 export function GroupsConsole(session: ConsoleProps) {
   const isOpen = GROUPS.isOpen(session.rights);
-  const { response, problem } = usePolled((call) => host.processes({}, call), [], { isOpen });
+  const polled = usePolled((call) => host.processes({}, call), [], { isOpen });
+  const { response, problem, isDown } = polled;
   const [shown = "", ...statePath] = useRoute().segments;
-  const groupId = groupIdOf(shown);
+  const groupId = parseId(shown);
   const clusterId = response?.processes.find(({ metrics }) => metrics)?.metrics?.clusterId;
   return (
     <Frame {...session} clusterId={clusterId} pages={isOpen ? [GROUPS] : []} page={GROUPS}>
       {!isOpen && <p class="notice">To see the groups, a token needs the role metrics or admin.</p>}
-      {problem !== undefined && <p class="notice bad trouble">{problem} Other nodes serve this page too.</p>}
+      <LostNode polled={polled} reports={response && { id: response.id, nodes: response.processes }} />
       {isOpen && response === undefined && problem === undefined && (
         <p class="loading">Querying the nodes …</p>
       )}
@@ -43,12 +46,12 @@ export function GroupsConsole(session: ConsoleProps) {
           ) : (
             <>
               <OperationProgress response={response} />
-              <GroupRisks nodes={response} />
+              {problem === undefined && <GroupRisks nodes={response} />}
               <UnhealthyGroups
                 led={response.processes.reduce((sum, { groups }) => sum + (groups?.led ?? 0), 0)}
                 isUnreachable={problem !== undefined}
               />
-              <NodeCounts response={response} />
+              <NodeCounts response={response} isDown={isDown} />
               <DatabaseTasks list={tasksOfProcesses(response.processes)} />
             </>
           )}

@@ -2,13 +2,16 @@
 
 import { type ProcessesResponse, type ProcessReport, ProcessState } from "../../../gen/service_pb.js";
 import { count } from "../parts/format.js";
+import { asSilent } from "../parts/lost-node.js";
 import { UsageCells } from "../parts/usage-cells.js";
 
-export function NodeCounts({
-  response: { id, processes, directory },
-}: {
+export interface NodeCountsProps {
   readonly response: ProcessesResponse;
-}) {
+  /** True if the node that served the page no longer responds. */
+  readonly isDown: boolean;
+}
+
+export function NodeCounts({ response: { id, processes, directory }, isDown }: NodeCountsProps) {
   const draining = directory?.entries.filter(({ state }) => state === ProcessState.DRAINING) ?? [];
   return (
     <section class="panel">
@@ -30,7 +33,7 @@ export function NodeCounts({
           {processes.map((process) => (
             <NodeRow
               key={`${process.id}`}
-              process={process}
+              process={isDown && process.id === id ? asSilent(process) : process}
               isServing={process.id === id}
               isDraining={draining.some((entry) => entry.id === process.id)}
             />

@@ -36,9 +36,10 @@ export function UnhealthyGroups({ led, isUnreachable }: UnhealthyGroupsProps) {
   const { page, from } = response;
   const groups = [...groupBy(page.groups, ({ id }) => id)];
   if (groups.length === 0 && from === 0n) {
+    if (isUnreachable) return null;
+    if (problem !== undefined) return <AsOf polled={polled} />;
     return (
       <section class="panel findings">
-        {!isUnreachable && <AsOf polled={polled} />}
         <p class="all-well">
           <strong class="verdict">{count(led)} groups have a leader, and none is unhealthy</strong>
         </p>

@@ -1,5 +1,6 @@
 // Keeps unsaved edits, so that opening another key or page does not lose them.
 
+import { holdPage, releasePage } from "../parts/page-holds.js";
 import type { EditableText } from "./value-forms.js";
 
 /** A key's entry as the user saw it when the edit began. */
@@ -29,12 +30,15 @@ export function draftOf(key: string): Draft | undefined {
 
 export function keepDraft(key: string, draft: Draft): void {
   drafts.set(key, draft);
+  holdPage(drafts);
   addEventListener("beforeunload", confirmLeaving);
 }
 
 export function dropDraft(key: string): void {
   drafts.delete(key);
-  if (drafts.size === 0) removeEventListener("beforeunload", confirmLeaving);
+  if (drafts.size > 0) return;
+  releasePage(drafts);
+  removeEventListener("beforeunload", confirmLeaving);
 }
 
 export function dropDrafts(): void {

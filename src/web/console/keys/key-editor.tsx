@@ -1,10 +1,11 @@
 // The key editor. A write is conditional on the revision that the user saw, so it never overwrites another client's change.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { kv, messageOf } from "../calls.js";
+import { isOutcomeUnknown, kv, messageOfWrite } from "../calls.js";
 import { focusOnMount, useFocusBeside } from "../parts/focus.js";
 import { type Draft, draftOf, dropDraft, keepDraft, type SeenEntry } from "./drafts.js";
 import { leaderHasResponded } from "./read-fresh.js";
+import { UnknownOutcome } from "./unknown-outcome.js";
 import { withLineEnds } from "./value-forms.js";
 
 const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -26,6 +27,8 @@ function useDraft({ entry: seen, name, onSaved }: Omit<KeyEditorProps, "onCancel
   );
   const { entry, key, text, inDoubt } = draft;
   const [problem, setProblem] = useState<string>();
+  /** The key of the latest write, if its outcome is unknown. */
+  const [doubtfulKey, setDoubtfulKey] = useState<string>();
   const [isBusy, setBusy] = useState(false);
   const isSeen = useRef(true);
   useEffect(
@@ -44,6 +47,7 @@ function useDraft({ entry: seen, name, onSaved }: Omit<KeyEditorProps, "onCancel
     event.preventDefault();
     setBusy(true);
     setProblem(undefined);
+    setDoubtfulKey(undefined);
     const whole = withLineEnds({ text, lineEnd: entry?.lineEnd ?? "\n" });
     const write = async (modRevision: bigint) => {
       const response = await kv.set({
@@ -78,15 +82,16 @@ function useDraft({ entry: seen, name, onSaved }: Omit<KeyEditorProps, "onCancel
               "cancel, and check the newer value.",
       );
     } catch (error) {
-      setProblem(messageOf(error));
+      setProblem(messageOfWrite(error));
+      if (isOutcomeUnknown(error)) setDoubtfulKey(key);
     }
     setBusy(false);
   };
-  return { draft, change, save, problem, isBusy, drop: () => dropDraft(place) };
+  return { draft, change, save, problem, doubtfulKey, isBusy, drop: () => dropDraft(place) };
 }
 
 export function KeyEditor({ onCancel, ...props }: KeyEditorProps) {
-  const { draft, change, save, problem, isBusy, drop } = useDraft(props);
+  const { draft, change, save, problem, doubtfulKey, isBusy, drop } = useDraft(props);
   const { entry, key, text } = draft;
   const form = useFocusBeside<HTMLFormElement>();
   const cancel = () => {
@@ -121,14 +126,17 @@ export function KeyEditor({ onCancel, ...props }: KeyEditorProps) {
           onInput={(event) => change({ text: event.currentTarget.value })}
         />
       </label>
-      {problem !== undefined && (
-        <p class="notice bad" role="alert">
-          {problem}
-        </p>
-      )}
+      {problem !== undefined &&
+        (doubtfulKey === undefined ? (
+          <p class="notice bad" role="alert">
+            {problem}
+          </p>
+        ) : (
+          <UnknownOutcome name={doubtfulKey} why={problem} />
+        ))}
       <div class="actions">
         <button type="button" onClick={cancel}>
-          Cancel
+          {doubtfulKey === undefined ? "Cancel" : "Close"}
         </button>
         <button type="submit" class="primary" disabled={isBusy}>
           {isBusy ? "Saving …" : "Save"}

@@ -1,11 +1,10 @@
 // Helpers to display keys, which may contain any character, and to compute key ranges.
 
-/** Matches characters that are invisible or change the text direction, except U+200D, which joins emojis. */
-const INVISIBLE = /(?!\u200d)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+import { replaceInvisible } from "../../../util/visible-text.js";
 
 /** Replaces invisible characters with escape sequences. */
 export function visible(text: string): string {
-  return text.replaceAll(INVISIBLE, escaped);
+  return replaceInvisible(text, escaped);
 }
 
 function escaped(character: string): string {

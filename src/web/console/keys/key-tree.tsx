@@ -1,78 +1,123 @@
-// A tree of folders and keys. Each level is loaded when it is expanded.
+// A tree of folders and keys. Each level is loaded when it is expanded, and again when its keys change.
 
-import { useEffect, useState } from "preact/hooks";
-import { messageOf } from "../calls.js";
-import { useLoaded } from "../parts/use-loaded.js";
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { revealOnMount } from "../parts/focus.js";
+import { type Loaded, useLoaded } from "../parts/use-loaded.js";
+import { pause } from "../parts/use-polled.js";
 import { linkTo } from "../router.js";
 import { visibleName } from "./key-names.js";
-import { type Level, listLevel, type Row } from "./listing.js";
+import { LevelLoader } from "./level-loader.js";
+import { type Level, ROWS_PER_PAGE, type Row, rowOf } from "./listing.js";
+import type { KeysListener } from "./use-changes.js";
+
+/** Collects the changes of a busy store between two loads of a level. */
+const RELOAD_PAUSE_MS = 500;
 
 export interface BranchProps {
   readonly prefix: string;
   /** The key that is open. */
   readonly selected: string;
-  /** Changes when keys were added or deleted. */
+  /** Changes when the user has added or deleted a key, or reloads the tree. */
   readonly version: number;
+  readonly listeners: Set<KeysListener>;
 }
 
-export function Branch({ prefix, selected, version }: BranchProps) {
-  const first = useLoaded((signal) => listLevel(prefix, prefix, signal), [prefix, version]);
-  const [more, setMore] = useState<{ readonly after: Level | undefined; readonly pages: readonly Level[] }>();
-  const [problem, setProblem] = useState<string>();
-  const [isBusy, setBusy] = useState(false);
-  const level = first.value;
-  const failure = first.kind === "failed" && <p class="tree-note bad-text">{first.why}</p>;
+export function Branch(branch: BranchProps) {
+  const { prefix, selected } = branch;
+  const [maxRows, setMaxRows] = useState(ROWS_PER_PAGE);
+  const loaded = useLevel(branch, prefix, maxRows);
+  const level = loaded.value;
+  const failure = loaded.kind === "failed" && <p class="tree-note bad-text">{loaded.why}</p>;
   if (level === undefined) return failure || <p class="tree-note">Loading …</p>;
-  if (level.rows.length === 0)
+  const { rows, next } = level;
+  if (rows.length === 0)
     return failure || <p class="tree-note">{prefix === "" ? "The store is empty." : "No keys."}</p>;
-  // Ignore pages that were loaded after an earlier first page, because they are stale.
-  const pages = more?.after === level ? more.pages : [];
-  const { next } = pages.at(-1) ?? level;
-  const loadMore = async (start: string) => {
-    setProblem(undefined);
-    setBusy(true);
-    try {
-      const page = await listLevel(prefix, start, AbortSignal.timeout(10_000));
-      setMore({ after: level, pages: [...pages, page] });
-    } catch (error) {
-      setProblem(messageOf(error));
-    }
-    setBusy(false);
-  };
+  const isGrowing = rows.length < maxRows;
+  const open = selected !== "" && selected.startsWith(prefix) ? rowOf(selected, prefix).name : undefined;
+  const isBeyond = open !== undefined && !rows.some(({ name }) => name === open);
   return (
     <>
       {failure}
-      <ul class="tree">
-        {[level, ...pages]
-          .flatMap(({ rows }) => rows)
-          .map((row) =>
-            row.kind === "folder" ? (
-              <Folder key={`/${row.name}`} row={row} prefix={prefix} selected={selected} version={version} />
-            ) : (
-              <li key={row.name}>
-                <a href={linkTo("keys", row.name)} aria-current={row.name === selected ? "true" : undefined}>
-                  <bdi>{visibleName(row.name.slice(prefix.length)) || "(no name)"}</bdi>
-                </a>
-              </li>
-            ),
-          )}
-      </ul>
-      {problem !== undefined && <p class="tree-note bad-text">{problem}</p>}
+      <Rows rows={rows} branch={branch} />
       {next !== undefined && (
-        <button type="button" class="quiet more" disabled={isBusy} onClick={() => void loadMore(next)}>
-          {isBusy ? "Loading …" : "Show more"}
-        </button>
+        <>
+          <button
+            type="button"
+            class="quiet more"
+            disabled={isGrowing}
+            onClick={() => setMaxRows(maxRows + ROWS_PER_PAGE)}
+          >
+            {isGrowing ? "Loading …" : "Show more"}
+          </button>
+          {isBeyond && <DistantRow name={open} branch={branch} />}
+        </>
       )}
     </>
   );
 }
 
-interface FolderProps extends BranchProps {
-  readonly row: Row;
+/** Loads rows of a level, and keeps them current. A change never cancels a load, or a busy store would show nothing. */
+function useLevel(
+  { prefix, version, listeners }: BranchProps,
+  start: string,
+  maxRows: number,
+): Loaded<Level> {
+  const [reloads, setReloads] = useState(0);
+  const [isOutdated, setOutdated] = useState(false);
+  const loader = useMemo(() => new LevelLoader(prefix, start), [prefix, start, version]);
+  const loaded = useLoaded((signal) => loader.load(maxRows, signal), [loader, maxRows, reloads]);
+  useEffect(() => {
+    const listener: KeysListener = (change) => {
+      if (loader.note(change)) setOutdated(true);
+    };
+    listeners.add(listener);
+    return () => void listeners.delete(listener);
+  }, [loader, listeners]);
+  const isDue = isOutdated && loaded.kind === "ready";
+  useEffect(() => {
+    if (!isDue) return;
+    const end = new AbortController();
+    void pause(end.signal, RELOAD_PAUSE_MS).then(() => {
+      if (end.signal.aborted) return;
+      setOutdated(false);
+      setReloads(reloads + 1);
+    });
+    return () => end.abort();
+  }, [isDue, reloads]);
+  return loaded;
 }
 
-function Folder({ row: { name }, prefix, selected, version }: FolderProps) {
-  const holdsSelected = selected.startsWith(name);
+/** Shows the row of the open key, if it exists, without the rows before it. There may be millions of those. */
+function DistantRow({ name, branch }: { readonly name: string; readonly branch: BranchProps }) {
+  const rows = useLevel(branch, name, 1).value?.rows ?? [];
+  return <Rows rows={rows.filter((row) => row.name === name)} branch={branch} />;
+}
+
+function Rows({ rows, branch }: { readonly rows: readonly Row[]; readonly branch: BranchProps }) {
+  const { prefix, selected } = branch;
+  return (
+    <ul class="tree">
+      {rows.map(({ kind, name }) =>
+        kind === "folder" ? (
+          <Folder key={`/${name}`} name={name} branch={branch} />
+        ) : (
+          <li key={name}>
+            <a
+              href={linkTo("keys", name)}
+              aria-current={name === selected ? "true" : undefined}
+              ref={name === selected ? revealOnMount : null}
+            >
+              <bdi>{visibleName(name.slice(prefix.length)) || "(no name)"}</bdi>
+            </a>
+          </li>
+        ),
+      )}
+    </ul>
+  );
+}
+
+function Folder({ name, branch }: { readonly name: string; readonly branch: BranchProps }) {
+  const holdsSelected = branch.selected.startsWith(name);
   const [isOpen, setOpen] = useState(holdsSelected);
   useEffect(() => {
     if (holdsSelected) setOpen(true);
@@ -80,9 +125,9 @@ function Folder({ row: { name }, prefix, selected, version }: FolderProps) {
   return (
     <li>
       <button type="button" class="folder" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
-        <bdi>{visibleName(name.slice(prefix.length))}</bdi>
+        <bdi>{visibleName(name.slice(branch.prefix.length))}</bdi>
       </button>
-      {isOpen && <Branch prefix={name} selected={selected} version={version} />}
+      {isOpen && <Branch {...branch} prefix={name} />}
     </li>
   );
 }

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { GetResponse } from "../../../gen/service_pb.js";
-import { kv } from "../calls.js";
+import { isOutcomeUnknown, kv, messageOfWrite } from "../calls.js";
 import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { download } from "../parts/download.js";
 import { useFocusBeside } from "../parts/focus.js";
@@ -13,7 +13,8 @@ import { KeyChanges } from "./key-changes.js";
 import { KeyEditor } from "./key-editor.js";
 import { visibleName } from "./key-names.js";
 import { leaderHasResponded, readFresh } from "./read-fresh.js";
-import { editableOf } from "./value-forms.js";
+import { UnknownOutcome } from "./unknown-outcome.js";
+import { editableOf, textOf } from "./value-forms.js";
 import { ValueView } from "./value-view.js";
 
 const LARGEST_EDITED_BYTES = 256 * 1024;
@@ -31,16 +32,20 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   const [isUnfolded, setUnfolded] = useState(false);
   /** True if a refused delete has shown that another client changed the key. */
   const [isChanged, setChanged] = useState(false);
+  /** The error of a deletion whose outcome is unknown. */
+  const [doubt, setDoubt] = useState<string>();
   const entry = useLoaded(
     (signal) =>
       readFresh((consistency, timeoutMs) => kv.get({ key: name, consistency }, { signal, timeoutMs })),
     [name, version],
   );
+  const loadAgain = () => setVersion((before) => before + 1);
   // Also reload after a cancelled edit, because another client may have changed the key.
   const reload = () => {
     setMode("view");
     setChanged(false);
-    setVersion((before) => before + 1);
+    setDoubt(undefined);
+    loadAgain();
   };
   const found = entry.value;
   // A draft can be shown without a response from the node, even if its key has since been deleted.
@@ -50,10 +55,12 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   }
   const failure = entry.kind === "failed" && <p class="notice bad">{entry.why}</p>;
   if (found === undefined) return failure || <p class="loading">Loading …</p>;
+  const notice =
+    doubt === undefined ? failure : <UnknownOutcome name={name} why={doubt} onLoaded={loadAgain} />;
   if (!found.found) {
     return (
       <section class="panel key">
-        {failure}
+        {notice}
         <KeyName name={name} />
         <p class="muted">There is no such key. It may have been deleted, or its lease may have expired.</p>
       </section>
@@ -63,18 +70,19 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   // The displayed entry may be stale, so editing and deleting are disabled until it has reloaded.
   const isStale = entry.kind !== "ready";
   const remove = async ({ signal }: ActionContext) => {
-    const { refused } = await kv.delete({ key: name, ifModRevision: modRevision }, { signal });
-    leaderHasResponded();
-    // An earlier attempt may have deleted the key without getting a response.
-    if (refused && (await kv.get({ key: name }, { signal })).found) {
-      setChanged(true);
-      throw new Error("Another client has changed this key since you opened it. Nothing was deleted.");
+    try {
+      if (await deleteKey(name, modRevision, signal)) return onDeleted();
+    } catch (error) {
+      if (!isOutcomeUnknown(error)) throw error;
+      return setDoubt(messageOfWrite(error));
     }
-    onDeleted();
+    setChanged(true);
+    throw new Error("Another client has changed this key since you opened it. Nothing was deleted.");
   };
+  const isEditable = editableEntry(found) !== undefined;
   return (
     <section ref={view} class="panel key" aria-busy={isStale}>
-      {failure}
+      {notice}
       <header>
         <KeyName name={name} />
         <div class="actions">
@@ -88,8 +96,8 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
           >
             Download
           </button>
-          {mayWrite && editableEntry(found) !== undefined && (
-            <button type="button" disabled={isStale} onClick={() => setMode("edit")}>
+          {mayWrite && (
+            <button type="button" disabled={isStale || !isEditable} onClick={() => setMode("edit")}>
               Edit
             </button>
           )}
@@ -100,6 +108,12 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
           )}
         </div>
       </header>
+      {mayWrite && !isEditable && (
+        <p class="hint">
+          This value cannot be edited here, because {whyNotEditable(found.value)}. Download it, and write it
+          with <code>placement-center put</code>.
+        </p>
+      )}
       <ValueView key={name} value={found.value} />
       <Facts entry={found} />
       <details open={isUnfolded} onToggle={(event) => setUnfolded(event.currentTarget.open)}>
@@ -125,12 +139,25 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   );
 }
 
+/** Resolves with false if the key has changed since `modRevision`. */
+async function deleteKey(key: string, modRevision: bigint, signal: AbortSignal): Promise<boolean> {
+  const { refused } = await kv.delete({ key, ifModRevision: modRevision }, { signal });
+  leaderHasResponded();
+  // An earlier attempt may have deleted the key without getting a response.
+  return !refused || !(await kv.get({ key }, { signal })).found;
+}
+
 /** Returns undefined if the key is missing, or if its value is too large or would be corrupted by a text field. */
 function editableEntry(entry: GetResponse | undefined): SeenEntry | undefined {
   if (entry?.found !== true || entry.value.length > LARGEST_EDITED_BYTES) return undefined;
   const { value, modRevision, leaseId } = entry;
   const editable = editableOf(value);
   return editable && { ...editable, modRevision, leaseId };
+}
+
+function whyNotEditable(value: Uint8Array): string {
+  if (value.length > LARGEST_EDITED_BYTES) return `it is larger than ${bytes(LARGEST_EDITED_BYTES)}`;
+  return textOf(value) === undefined ? "it is not text" : "a text field would change its line ends";
 }
 
 function KeyName({ name }: { readonly name: string }) {
@@ -147,7 +174,7 @@ function Facts({ entry }: { readonly entry: GetResponse }) {
     ["Written at revision", count(entry.modRevision)],
     ["Created at revision", count(entry.createRevision)],
     ["Version", count(entry.version)],
-    ...(entry.leaseId === 0n ? [] : [["Attached to lease", entry.leaseId.toString(16)]]),
+    ...(entry.leaseId === 0n ? [] : [["Attached to lease", `${entry.leaseId}`]]),
   ];
   return (
     <dl class="facts">

@@ -9,19 +9,24 @@ import { KeySearch } from "./key-search.js";
 import { Branch } from "./key-tree.js";
 import { KeyView } from "./key-view.js";
 import { LiveTail } from "./live-tail.js";
+import { useChanges } from "./use-changes.js";
 
 export interface KeysPageProps {
   readonly selected: string;
   readonly rights: Rights;
+  /** True if the node no longer responds. The watch takes longer to notice that. */
+  readonly isDown: boolean;
 }
 
-export function KeysPage({ selected, rights: { prefixes, writesKeys } }: KeysPageProps) {
+export function KeysPage({ selected, rights: { prefixes, writesKeys }, isDown }: KeysPageProps) {
   const [text, setText] = useState("");
   const [version, setVersion] = useState(0);
   /** The key that was open when the user started a new one. Undefined unless a new key is being created. */
   const [before, setBefore] = useState<string>();
   const isNew = before !== undefined;
   const roots = prefixes.length === 0 ? [""] : prefixes;
+  const watched = roots[0] ?? "";
+  const changes = useChanges(watched);
   const show = (key: string) => {
     setBefore(undefined);
     location.hash = linkTo("keys", key);
@@ -83,7 +88,7 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys } }: KeysPag
                   <a href={linkTo("keys", root)}>{visibleName(root)}</a>
                 </p>
               )}
-              <Branch prefix={root} selected={selected} version={version} />
+              <Branch prefix={root} selected={selected} version={version} listeners={changes.listeners} />
             </div>
           ))
         ) : (
@@ -99,12 +104,12 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys } }: KeysPag
         {isNew ? (
           <KeyEditor
             entry={undefined}
-            name={folderOf(before) || (roots[0] ?? "")}
+            name={folderOf(before) || watched}
             onSaved={open}
             onCancel={() => show(before)}
           />
         ) : selected === "" ? (
-          <LiveTail prefix={roots[0] ?? ""} />
+          <LiveTail prefix={watched} changes={{ ...changes, isOpen: changes.isOpen && !isDown }} />
         ) : (
           <KeyView key={selected} name={selected} mayWrite={writesKeys} onDeleted={() => open("")} />
         )}

@@ -11,40 +11,62 @@ export interface Level {
   readonly rows: readonly Row[];
   /** The first key of the next page. Undefined on the last page. */
   readonly next: string | undefined;
+  /** The rows reflect all changes up to this revision. */
+  readonly revision: bigint;
 }
 
-const ROWS = 100;
+export const ROWS_PER_PAGE = 100;
 const KEYS_PER_PAGE = 200;
 const KEYS_PER_REQUEST = 5_000;
 const MAX_FOUND_KEYS = 200;
 
 /** Lists the keys and folders directly below a prefix, beginning at the key `start`. */
-export async function listLevel(prefix: string, start: string, signal: AbortSignal): Promise<Level> {
+export async function listLevel(
+  prefix: string,
+  start: string,
+  signal: AbortSignal,
+  maxRows = ROWS_PER_PAGE,
+): Promise<Level> {
   const rows: Row[] = [];
   const end = endOf(prefix);
+  let revision: bigint | undefined;
   for (let from = start; ; ) {
     const range = { range: { case: "interval", value: { start: from, end } } } as const;
     const page = await readFresh((consistency, timeoutMs) =>
       kv.range({ range, limit: KEYS_PER_PAGE, keysOnly: true, consistency }, { signal, timeoutMs }),
     );
+    revision ??= page.revision;
     for (const { key } of page.entries) {
       const row = rowOf(key, prefix);
       if (row.name === rows.at(-1)?.name && row.kind === "folder") continue;
-      if (rows.length === ROWS) return { rows, next: key };
+      if (rows.length === maxRows) return { rows, next: key, revision };
       rows.push(row);
     }
     const last = rows.at(-1);
     const lastKey = page.entries.at(-1)?.key;
     if (page.nextPageToken.length === 0 || last === undefined || lastKey === undefined)
-      return { rows, next: undefined };
+      return { rows, next: undefined, revision };
     from = last.kind === "folder" ? endOf(last.name) : `${lastKey}\0`;
-    if (from === "") return { rows, next: undefined };
+    if (from === "") return { rows, next: undefined, revision };
   }
 }
 
-function rowOf(key: string, prefix: string): Row {
+/** Returns the row below a prefix that is the key or contains it. */
+export function rowOf(key: string, prefix: string): Row {
   const slash = key.indexOf("/", prefix.length);
   return slash < 0 ? { kind: "key", name: key } : { kind: "folder", name: key.slice(0, slash + 1) };
+}
+
+/** Returns the store's revision, and whether no key has this prefix. */
+export async function peek(
+  prefix: string,
+  signal: AbortSignal,
+): Promise<{ readonly revision: bigint; readonly isEmpty: boolean }> {
+  const range = { range: { case: "prefix", value: prefix } } as const;
+  const { revision, entries } = await readFresh((consistency, timeoutMs) =>
+    kv.range({ range, limit: 1, keysOnly: true, consistency }, { signal, timeoutMs }),
+  );
+  return { revision, isEmpty: entries.length === 0 };
 }
 
 export interface Found {

@@ -1,85 +1,17 @@
 // Shows changes as they happen, newest first.
 
-import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { type KeyValue, type WatchEvent, WatchEvent_Kind } from "../../../gen/service_pb.js";
-import { kv, messageOf, reasonOf } from "../calls.js";
+import { useEffect, useState } from "preact/hooks";
 import { count } from "../parts/format.js";
-import { untilSilent } from "../parts/until-silent.js";
-import { pause } from "../parts/use-polled.js";
 import { linkTo } from "../router.js";
 import { visibleName } from "./key-names.js";
-import { readFresh } from "./read-fresh.js";
+import type { Changes } from "./use-changes.js";
 import { preview } from "./value-forms.js";
 
-/** These codes mean that the user has no access, so a retry does not help. */
-const PERMANENT_CODES: readonly Code[] = [Code.PermissionDenied, Code.Unauthenticated];
-const KEPT = 200;
 const SHOWN_EVERY_MS = 250;
-/** The node sends a progress notification every ten seconds. */
-const SILENCE = { betweenMs: 25_000 };
 
-interface Line {
-  readonly id: string;
-  /** The time of the write, as far as it is known. */
-  readonly at: string;
-  readonly isDeleted: boolean;
-  readonly entry: KeyValue;
-}
-
-/** Watches the changes below a prefix, and reconnects when the stream ends. */
-function useChanges(prefix: string) {
-  const [problem, setProblem] = useState<string>();
-  const [isOpen, setOpen] = useState(false);
-  /** The time at which changes were missed. Undefined if none were. */
-  const [gapAt, setGapAt] = useState<string>();
-  const newest = useRef<readonly Line[]>([]);
-  useEffect(() => {
-    const end = new AbortController();
-    const { signal } = end;
-    /** The next revision to watch. 0 starts at the current one. */
-    let next = 0n;
-    const listen = async () => {
-      const range = { range: { case: "prefix", value: prefix } } as const;
-      // Drop the events of a partly received revision, because the node sends all of them again.
-      if (next > 0n) newest.current = newest.current.filter(({ entry }) => entry.modRevision < next);
-      const missedUpTo = next > 0n ? await revisionNow(prefix, signal) : 0n;
-      const watch = (call: CallOptions) => kv.watch({ range, fromRevision: next }, call);
-      for await (const { events, revision } of untilSilent(watch, signal, SILENCE)) {
-        setOpen(true);
-        setProblem(undefined);
-        newest.current = [...linesOf(events, missedUpTo).reverse(), ...newest.current].slice(0, KEPT);
-        next = revision + 1n;
-      }
-    };
-    const follow = async () => {
-      while (!signal.aborted) {
-        try {
-          await listen();
-        } catch (error) {
-          if (signal.aborted) return;
-          setOpen(false);
-          setProblem(messageOf(error));
-          if (PERMANENT_CODES.includes(ConnectError.from(error).code)) return;
-          if (reasonOf(error) === "compacted") {
-            next = 0n;
-            setGapAt(new Date().toLocaleTimeString());
-          }
-        }
-        // The node may have been stopped, and may come back.
-        setOpen(false);
-        await pause(signal);
-      }
-    };
-    void follow();
-    return () => end.abort();
-  }, [prefix]);
-  return { newest, isOpen, problem, gapAt };
-}
-
-export function LiveTail({ prefix }: { readonly prefix: string }) {
-  const { newest, isOpen, problem, gapAt } = useChanges(prefix);
-  const [lines, setLines] = useState<readonly Line[]>([]);
+export function LiveTail({ prefix, changes }: { readonly prefix: string; readonly changes: Changes }) {
+  const { newest, isOpen, problem, gapAt } = changes;
+  const [lines, setLines] = useState(newest.current);
   const [isPaused, setPaused] = useState(false);
   useEffect(() => {
     if (isPaused) return;
@@ -125,23 +57,4 @@ export function LiveTail({ prefix }: { readonly prefix: string }) {
       </ol>
     </section>
   );
-}
-
-async function revisionNow(prefix: string, signal: AbortSignal): Promise<bigint> {
-  const range = { range: { case: "prefix", value: prefix } } as const;
-  const { revision } = await readFresh((consistency, timeoutMs) =>
-    kv.range({ range, limit: 1, keysOnly: true, consistency }, { signal, timeoutMs }),
-  );
-  return revision;
-}
-
-/** @param missedUpTo changes up to and including this revision were written while the console was disconnected */
-function linesOf(events: readonly WatchEvent[], missedUpTo: bigint): Line[] {
-  const now = new Date().toLocaleTimeString();
-  return events.flatMap(({ kind, entry }) => {
-    if (entry === undefined) return [];
-    const { modRevision, key } = entry;
-    const at = modRevision <= missedUpTo ? `before ${now}` : now;
-    return [{ id: `${modRevision} ${key}`, at, isDeleted: kind === WatchEvent_Kind.DELETE, entry }];
-  });
 }

@@ -10,7 +10,7 @@ import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { count, duration } from "../parts/format.js";
 import { type Polled, usePolled } from "../parts/use-polled.js";
 import { linkTo } from "../router.js";
-import { idOf, type Lock, locksOf } from "./locks.js";
+import { type Lock, locksOf } from "./locks.js";
 
 const POLL_INTERVAL_MS = 2_000;
 const PAGE = 1_000;
@@ -41,7 +41,7 @@ export function LeasesPage({ mayWrite }: { readonly mayWrite: boolean }) {
       {/* Rendered outside the tables, so that the dialog stays open if they fail to load. */}
       {revoked !== undefined && (
         <Dialog
-          title={`Revoke lease ${idOf(revoked)}?`}
+          title={`Revoke lease ${revoked.leaseId}?`}
           action="Revoke"
           isDangerous
           onConfirm={(context) => revoke(revoked, context)}
@@ -127,7 +127,7 @@ function LockTable({ locks }: { readonly locks: readonly Lock[] }) {
             </th>
             <td data-name="Held by">
               <a class="mono" href={linkTo("keys", holder.key)}>
-                lease {idOf(holder.lease)}
+                lease {`${holder.lease.leaseId}`}
               </a>
             </td>
             <td data-name="Time left">{timeLeft(holder.lease)}</td>
@@ -141,7 +141,7 @@ function LockTable({ locks }: { readonly locks: readonly Lock[] }) {
                     {waiting.map(({ key, lease }) => (
                       <li key={key}>
                         <a class="mono" href={linkTo("keys", key)}>
-                          lease {idOf(lease)}
+                          lease {`${lease.leaseId}`}
                         </a>
                       </li>
                     ))}
@@ -176,7 +176,7 @@ function LeaseTable({
         {leases.map((lease) => (
           <tr key={`${lease.leaseId}`}>
             <th scope="row" class="mono">
-              {idOf(lease)}
+              {`${lease.leaseId}`}
             </th>
             <td data-name="Time left">
               {timeLeft(lease)}{" "}

@@ -23,7 +23,7 @@ export function locksOf(leases: readonly LeaseInfo[]): readonly Lock[] {
   for (const lease of leases) {
     for (const { key, createRevision } of lease.firstKeys) {
       const [, name, id] = PLACE.exec(key) ?? [];
-      if (name === undefined || id !== idOf(lease)) continue;
+      if (name === undefined || id !== lease.leaseId.toString(16)) continue;
       queues.set(name, [...(queues.get(name) ?? []), { key, createRevision, lease }]);
     }
   }
@@ -31,9 +31,4 @@ export function locksOf(leases: readonly LeaseInfo[]): readonly Lock[] {
     const [holder, ...waiting] = places.sort((a, b) => Number(a.createRevision - b.createRevision));
     return holder === undefined ? [] : [{ name, holder, waiting }];
   });
-}
-
-/** Returns the lease id in hex, as it appears in keys and in etcd's tools. */
-export function idOf({ leaseId }: Pick<LeaseInfo, "leaseId">): string {
-  return leaseId.toString(16);
 }

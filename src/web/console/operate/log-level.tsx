@@ -1,7 +1,7 @@
 // Shows and changes the log level of the node that served the page.
 
 import { useState } from "preact/hooks";
-import { admin, messageOf } from "../calls.js";
+import { admin, messageOfWrite } from "../calls.js";
 import { useLoaded } from "../parts/use-loaded.js";
 
 export function LogLevel({ onDone }: { readonly onDone: (message: string) => void }) {
@@ -17,7 +17,7 @@ export function LogLevel({ onDone }: { readonly onDone: (message: string) => voi
         `This node logs ${level === "configured" ? "at its configured level" : `at level ${level}`}, within a second.`,
       );
     } catch (error) {
-      setProblem(messageOf(error));
+      setProblem(messageOfWrite(error));
     }
     setVersion(version + 1);
   };

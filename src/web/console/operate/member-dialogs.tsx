@@ -6,6 +6,7 @@ import { admin } from "../calls.js";
 import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { focusOnMount } from "../parts/focus.js";
 import { withMembers } from "../parts/format.js";
+import { MAX_ID, parseId } from "../parts/ids.js";
 import { replaceMember } from "./replace-member.js";
 
 export interface MemberDialogProps {
@@ -62,6 +63,13 @@ interface NewMemberFieldsProps {
   readonly onAddress: (address: string) => void;
 }
 
+/** @throws Error if the id is too large, which the field's pattern cannot tell */
+function newNodeId(text: string): bigint {
+  const id = parseId(text);
+  if (id === undefined) throw new Error(`a node ID is at most ${MAX_ID}: choose a smaller one`);
+  return id;
+}
+
 function NewMemberFields({ id, address, onId, onAddress }: NewMemberFieldsProps) {
   return (
     <div class="fields">
@@ -98,7 +106,7 @@ export function AddDialog({ onDone, onClose }: Omit<MemberDialogProps, "member">
   const [id, setId] = useState("");
   const [address, setAddress] = useState("");
   const add = async ({ force, signal }: ActionContext) => {
-    await admin.addLearner({ nodeId: BigInt(id), address, force }, { signal });
+    await admin.addLearner({ nodeId: newNodeId(id), address, force }, { signal });
     onDone(`Node ${id} is a learner. Promote it when it has caught up.`);
   };
   return (
@@ -122,7 +130,7 @@ export function ReplaceDialog({ member, onDone, onClose }: MemberDialogProps) {
   const [id, setId] = useState("");
   const [address, setAddress] = useState("");
   const replace = async (context: ActionContext) => {
-    await replaceMember(member.id, { id: BigInt(id), address }, context);
+    await replaceMember(member.id, { id: newNodeId(id), address }, context);
     onDone(`Node ${id} has replaced node ${member.id}: stop the old node, and never start it again.`);
   };
   return (

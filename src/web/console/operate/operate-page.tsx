@@ -15,7 +15,7 @@ type DialogState =
   | { readonly kind: "transfer"; readonly leaderId: bigint }
   | { readonly kind: "promote" | "remove" | "replace"; readonly member: Member };
 
-export function OperatePage({ cluster: { response, problem } }: { readonly cluster: ClusterState }) {
+export function OperatePage({ cluster: { response, problem, isDown } }: { readonly cluster: ClusterState }) {
   const [dialog, setDialog] = useState<DialogState>();
   const [done, setDone] = useState<string>();
   const notice = useRef<HTMLParagraphElement>(null);
@@ -27,7 +27,12 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
   if (response === undefined)
     return problem === undefined ? <p class="loading">Querying the nodes …</p> : null;
   const members = membersOf(response);
-  const leaderId = leaderOf(response)?.id;
+  const isStale = problem !== undefined;
+  const leaderId = isStale ? undefined : leaderOf(response)?.id;
+  const noLeader = isStale ? "The leader is unknown." : "There is no leader.";
+  const isSilent = (id: bigint): boolean =>
+    (isDown && id === response.id) ||
+    response.nodes.some((node) => node.id === id && node.metrics === undefined);
   const openDialog = (next: DialogState) => () => {
     setDone(undefined);
     setDialog(next);
@@ -53,7 +58,7 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
                 key={`${member.id}`}
                 member={member}
                 isLeader={member.id === leaderId}
-                isSilent={response.nodes.some(({ id, metrics }) => id === member.id && metrics === undefined)}
+                isSilent={isSilent(member.id)}
                 openDialog={openDialog}
               />
             ))}
@@ -62,10 +67,7 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
       </section>
       <section class="panel section">
         <h2>Cluster</h2>
-        <Task
-          name="Leadership"
-          says={leaderId === undefined ? "There is no leader." : shown(`Node ${leaderId} leads.`)}
-        >
+        <Task name="Leadership" says={leaderId === undefined ? noLeader : shown(`Node ${leaderId} leads.`)}>
           <button
             type="button"
             disabled={leaderId === undefined}
@@ -95,7 +97,7 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
         </Task>
       </section>
       {dialog?.kind === "transfer" && (
-        <TransferDialog members={members} leaderId={dialog.leaderId} {...common} />
+        <TransferDialog members={members} leaderId={dialog.leaderId} isSilent={isSilent} {...common} />
       )}
       {dialog?.kind === "add" && <AddDialog {...common} />}
       {dialog?.kind === "backup" && <BackupDialog {...common} />}

@@ -2,7 +2,8 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useRef, useState } from "preact/hooks";
-import { messageOf, reasonOf } from "../calls.js";
+import { messageOf, messageOfWrite, reasonOf } from "../calls.js";
+import { usePageHold } from "./page-holds.js";
 
 /** The context in which a confirmed action runs. */
 export interface ActionContext {
@@ -19,6 +20,8 @@ export interface DialogProps {
   /** The label of the confirm button. */
   readonly action: string;
   readonly isDangerous?: boolean;
+  /** True if the action changes nothing, so that a failure leaves no doubt. */
+  readonly isReadOnly?: boolean;
   /** The label of the force option, which is offered after the node refuses. By default the action cannot be forced. */
   readonly forcing?: string;
   /** Runs the action. The dialog closes if it succeeds, and shows the error if it throws. */
@@ -26,7 +29,17 @@ export interface DialogProps {
   readonly onClose: () => void;
 }
 
-export function Dialog({ title, children, action, isDangerous, forcing, onConfirm, onClose }: DialogProps) {
+export function Dialog({
+  title,
+  children,
+  action,
+  isDangerous,
+  isReadOnly,
+  forcing,
+  onConfirm,
+  onClose,
+}: DialogProps) {
+  usePageHold();
   const element = useRef<HTMLDialogElement>(null);
   const titleId = useId();
   const [closed] = useState(() => new AbortController());
@@ -59,7 +72,7 @@ export function Dialog({ title, children, action, isDangerous, forcing, onConfir
         {children}
         {failure !== undefined && (
           <p class="notice bad" role="alert">
-            {messageOf(failure)}
+            {isReadOnly === true ? messageOf(failure) : messageOfWrite(failure)}
           </p>
         )}
         {canForce && (

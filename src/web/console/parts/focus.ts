@@ -8,6 +8,11 @@ export function focusOnMount(element: HTMLElement | null): void {
   element?.focus();
 }
 
+/** A `ref` callback that scrolls an element into view when it is mounted. */
+export function revealOnMount(element: HTMLElement | null): void {
+  element?.scrollIntoView({ block: "nearest" });
+}
+
 /**
  * Returns a ref for an element that may have the focus when it is removed. The focus then moves to its parent instead of the top
  * of the page.

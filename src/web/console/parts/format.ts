@@ -30,11 +30,18 @@ const SPANS = [
   { unit: "s", ms: 1_000 },
 ] as const;
 
-/** Formats a duration, such as `3 days` or `12 min`. */
+/** Formats a duration with its two largest units, such as `3 days` or `1 h 58 min`. */
 export function duration(ms: number): string {
-  const { unit, ms: length } = SPANS.find((span) => ms >= span.ms) ?? { unit: "s", ms: 1_000 };
-  const whole = Math.floor(Math.max(ms, 0) / length);
-  return `${whole} ${unit === "day" && whole !== 1 ? "days" : unit}`;
+  const largest = SPANS.findIndex((span) => ms >= span.ms);
+  if (largest < 0) return "0 s";
+  const parts: string[] = [];
+  let rest = ms;
+  for (const { unit, ms: length } of SPANS.slice(largest, largest + 2)) {
+    const whole = Math.floor(rest / length);
+    if (whole > 0) parts.push(`${whole} ${unit === "day" && whole !== 1 ? "days" : unit}`);
+    rest %= length;
+  }
+  return parts.join(" ");
 }
 
 /** Adds the addresses of those members that the text mentions by a random id. */

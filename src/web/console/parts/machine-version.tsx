@@ -1,7 +1,7 @@
 // Shows the version of a node's typed machine beside the enabled one. They differ during an upgrade.
 
 import type { MetricsResponse } from "../../../gen/service_pb.js";
-import { versionLabel } from "../../../protocol/machine-version.js";
+import { DATABASE_VERSION, versionLabel } from "../../../protocol/machine-version.js";
 
 export function MachineVersion({ metrics }: { readonly metrics: MetricsResponse }) {
   const { machineVersion, enabledMachineVersion = 1 } = metrics;
@@ -10,8 +10,14 @@ export function MachineVersion({ metrics }: { readonly metrics: MetricsResponse 
     <>
       {" "}
       <span class={machineVersion === enabledMachineVersion ? "badge" : "badge warning"}>
-        machine {versionLabel(machineVersion)}, enabled {versionLabel(enabledMachineVersion)}
+        {describe(machineVersion, enabledMachineVersion)}
       </span>
     </>
   );
+}
+
+/** A database has no versions, but can take over from a machine that has. */
+function describe(own: number, enabled: number): string {
+  if (own !== DATABASE_VERSION) return `machine ${own}, enabled ${versionLabel(enabled)}`;
+  return enabled === DATABASE_VERSION ? "database" : `database, enabled machine ${enabled}`;
 }

@@ -1,7 +1,7 @@
 // A hook that polls for a value while the page is visible.
 
 import { useEffect, useState } from "preact/hooks";
-import { messageOf } from "../calls.js";
+import { isUnavailable, messageOf } from "../calls.js";
 
 const PAUSE_MS = 1_000;
 const HIDDEN_PAUSE_MS = 30_000;
@@ -13,6 +13,8 @@ export interface Polled<T> {
   readonly atMs: number;
   /** Why the latest poll failed, if it did. */
   readonly problem: string | undefined;
+  /** True if that was because the node is unavailable. */
+  readonly isDown: boolean;
 }
 
 export interface PollOptions {
@@ -28,7 +30,12 @@ export function usePolled<T>(
   inputs: readonly unknown[],
   { isOpen = true, pauseMs }: PollOptions = {},
 ): Polled<T> {
-  const [state, setState] = useState<Polled<T>>({ response: undefined, atMs: 0, problem: undefined });
+  const [state, setState] = useState<Polled<T>>({
+    response: undefined,
+    atMs: 0,
+    problem: undefined,
+    isDown: false,
+  });
   useEffect(() => {
     if (!isOpen) return;
     const end = new AbortController();
@@ -37,10 +44,10 @@ export function usePolled<T>(
       while (!signal.aborted) {
         try {
           const response = await request({ signal, timeoutMs: TIMEOUT_MS });
-          if (!signal.aborted) setState({ response, atMs: Date.now(), problem: undefined });
+          if (!signal.aborted) setState({ response, atMs: Date.now(), problem: undefined, isDown: false });
         } catch (error) {
           if (signal.aborted) return;
-          setState((before) => ({ ...before, problem: messageOf(error) }));
+          setState((before) => ({ ...before, problem: messageOf(error), isDown: isUnavailable(error) }));
         }
         await pause(signal, pauseMs);
       }

@@ -1,7 +1,7 @@
 // Shows the state of a typed machine, one level and one page at a time.
 
-import { useState } from "preact/hooks";
-import type { ReadStateResponse } from "../../../gen/service_pb.js";
+import { useRef, useState } from "preact/hooks";
+import type { ReadStateRequest, ReadStateResponse } from "../../../gen/service_pb.js";
 import { admin, toGroup } from "../calls.js";
 import { count } from "../parts/format.js";
 import { useLoaded } from "../parts/use-loaded.js";
@@ -13,21 +13,56 @@ export interface StateBrowserProps {
   readonly groupId?: bigint;
 }
 
-/** Give it a `key` that changes with the path, so that each level begins at its first page. */
-export function StateBrowser({ path, linkOf, groupId }: StateBrowserProps) {
+/** The start of a page: the `next` of the page before it, or a key that the user has typed. */
+type PageStart = Pick<ReadStateRequest, "start" | "search">;
+
+/** Where the user is, or last was, in one level. */
+interface Place {
+  /** The key that leads to this level. */
+  readonly key: string | undefined;
   /** The start of each page that was opened after the first. */
-  const [starts, setStarts] = useState<readonly string[]>([]);
+  readonly starts: readonly PageStart[];
+}
+
+/** Remembers the page of each level on the path, so that going back from a row returns to its page. */
+export function StateBrowser(props: StateBrowserProps) {
+  const { path } = props;
+  const [known, setKnown] = useState<readonly Place[]>([]);
+  const keys = [undefined, ...path];
+  const fork = keys.findIndex((key, depth) => known[depth]?.key !== key);
+  const places = keys.map((key, depth) => ({
+    key,
+    starts: fork < 0 || depth < fork ? (known[depth]?.starts ?? []) : [],
+  }));
+  const setStarts = (starts: readonly PageStart[]) => setKnown(places.with(-1, { key: path.at(-1), starts }));
+  return (
+    <Level key={JSON.stringify(path)} {...props} starts={places.at(-1)?.starts ?? []} setStarts={setStarts} />
+  );
+}
+
+interface LevelProps extends StateBrowserProps {
+  readonly starts: readonly PageStart[];
+  readonly setStarts: (starts: readonly PageStart[]) => void;
+}
+
+function Level({ path, linkOf, groupId, starts, setStarts }: LevelProps) {
+  const [reloads, setReloads] = useState(0);
+  const start = starts.at(-1);
   const loaded = useLoaded(
     (signal) =>
       admin.readState(
-        { path: [...path], start: starts.at(-1) ?? "" },
+        { path: [...path], ...start },
         { signal, ...(groupId !== undefined && toGroup(groupId)) },
       ),
-    [starts],
+    [start, reloads],
   );
   const { value: page } = loaded;
   const next = loaded.kind === "ready" ? loaded.value.next : "";
-  const openAt = (start: string): void => setStarts([...starts, start]);
+  // A search that fails leaves no page, but must be corrected.
+  const isTable = useRef(start?.search === true);
+  isTable.current ||= page?.type === "table";
+  const search = (text: string): void =>
+    setStarts(text === "" ? [] : [...starts, { start: text, search: true }]);
   return (
     <section class="panel state">
       <header>
@@ -38,20 +73,29 @@ export function StateBrowser({ path, linkOf, groupId }: StateBrowserProps) {
             </a>
           ))}
         </nav>
-        {page?.type === "table" && <KeySearch onSearch={openAt} />}
-        <button type="button" onClick={() => setStarts([...starts])}>
+        {isTable.current && <KeySearch initial={start?.search ? start.start : ""} onSearch={search} />}
+        <button type="button" onClick={() => setReloads(reloads + 1)}>
           Reload
         </button>
       </header>
       {loaded.kind === "failed" && <p class="notice bad">{loaded.why}</p>}
       {loaded.kind === "loading" && page === undefined && <p class="loading">Loading …</p>}
+      {loaded.kind === "ready" && loaded.value.noSuchKey && (
+        <p class="notice" role="status">
+          There is no such key.{loaded.value.rows.length > 0 && " These rows follow where it would be."}
+        </p>
+      )}
       {page !== undefined && <Contents page={page} linkOf={(key) => linkOf([...path, key])} />}
       <footer>
         <span class="hint">{page && `This node's replica at index ${count(page.appliedIndex)}`}</span>
         <button type="button" disabled={starts.length === 0} onClick={() => setStarts(starts.slice(0, -1))}>
           Previous
         </button>
-        <button type="button" disabled={next === ""} onClick={() => openAt(next)}>
+        <button
+          type="button"
+          disabled={next === ""}
+          onClick={() => setStarts([...starts, { start: next, search: false }])}
+        >
           Next
         </button>
       </footer>
@@ -59,8 +103,13 @@ export function StateBrowser({ path, linkOf, groupId }: StateBrowserProps) {
   );
 }
 
-function KeySearch({ onSearch }: { readonly onSearch: (key: string) => void }) {
-  const [text, setText] = useState("");
+interface KeySearchProps {
+  readonly initial: string;
+  readonly onSearch: (key: string) => void;
+}
+
+function KeySearch({ initial, onSearch }: KeySearchProps) {
+  const [text, setText] = useState(initial);
   const submit = (event: Event): void => {
     event.preventDefault();
     onSearch(text);
@@ -69,8 +118,8 @@ function KeySearch({ onSearch }: { readonly onSearch: (key: string) => void }) {
     <form onSubmit={submit}>
       <input
         type="search"
-        placeholder="Start at key"
-        aria-label="Start at key"
+        placeholder="Find a key"
+        aria-label="Find a key"
         value={text}
         onInput={(event) => setText(event.currentTarget.value)}
       />
@@ -83,9 +132,9 @@ interface ContentsProps {
   readonly linkOf: (key: string) => string;
 }
 
-function Contents({ page: { value, rows }, linkOf }: ContentsProps) {
+function Contents({ page: { value, rows, noSuchKey }, linkOf }: ContentsProps) {
   if (value !== undefined) return <pre>{value}</pre>;
-  if (rows.length === 0) return <p class="loading">There are no entries.</p>;
+  if (rows.length === 0) return noSuchKey ? null : <p class="loading">There are no entries.</p>;
   return (
     <table>
       <thead>

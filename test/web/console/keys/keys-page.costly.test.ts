@@ -111,13 +111,13 @@ test.each([true, false])(
   "a save or delete can be retried after no response (first attempt applied: %s)",
   async (isDone) => {
     const { page, textOf } = await openKeys("#/keys/doubt", { doubt: "old" });
-    const away = "The node does not respond.";
+    const away = "The node does not respond. The outcome is unknown";
     await page.press("Edit");
     await page.enter("Value", "new");
     lose(page, "Set", isDone);
     await page.press("Save");
     await page.says(away);
-    expect(await textOf("doubt")).toBe(isDone ? "new" : "old");
+    await page.says(isDone ? "now has the value of revision 2: new" : "now has the value of revision 1: old");
     await page.enter("Value", "newer");
     await page.press("Save");
     await page.hides("Saving");
@@ -128,7 +128,12 @@ test.each([true, false])(
     lose(page, "Delete", isDone);
     await page.press("Delete", "dialog");
     await page.says(away);
-    await page.press("Delete", "dialog");
+    if (isDone) await page.says("There is no such key.");
+    else {
+      await page.says("now has the value of revision 2: newer");
+      await page.press("Delete");
+      await page.press("Delete", "dialog");
+    }
     await page.says("The store is empty.");
     expect(await textOf("doubt")).toBeUndefined();
   },
@@ -359,23 +364,63 @@ test("a search does not present old results as complete, and resumes after an ou
   await page.says("1 key found in 3");
 });
 
-test("truncates a long value between characters, and allows editing up to 256 KiB", async () => {
-  const { page, write } = await openKeys("#/keys/long", { long: `a${"é".repeat(40_000)}` });
+test("truncates a long value between characters", async () => {
+  const { page } = await openKeys("#/keys/long", { long: `a${"é".repeat(40_000)}` });
   await page.says("These are the first 64 KiB of 78.1 KiB.");
   expect(all("pre")[0]?.textContent).toBe(`a${"é".repeat(32_767)}`);
-  const buttons = () => all("button").map(nameOf);
-  for (const [length, isEditable] of [
-    [256 * 1_024, true],
-    [256 * 1_024 + 1, false],
-  ] as const) {
-    await write("long", "x".repeat(length));
-    const calls = page.calls.length;
-    await page.press("Reload");
-    await page.until(() => page.calls.length > calls || undefined);
-    // The Delete button is disabled while the value is loading.
-    await page.until(
-      () => !all("button").some((button) => nameOf(button) === "Delete" && button.disabled) || undefined,
-    );
-    expect(buttons().includes("Edit")).toBe(isEditable);
+});
+
+test.each([
+  [undefined, "x".repeat(256 * 1_024)],
+  ["it is larger than 256 KiB", "x".repeat(256 * 1_024 + 1)],
+  ["a text field would change its line ends", "mixed\r\nends\n"],
+  ["it is not text", "\0"],
+])("says why a value cannot be edited: %s", async (why, value) => {
+  const { page } = await openKeys("#/keys/one", { one: value });
+  const edit = await page.until(() => all("button").find((button) => nameOf(button) === "Edit"));
+  expect([edit.disabled, /because (.*?)\./.exec(page.text())?.[1]]).toEqual([why !== undefined, why]);
+});
+
+test("a change within a folder costs one request, and an emptied folder disappears", async () => {
+  const { page, write, others } = await openKeys("#/keys", { "a/1": "", "b/1": "" });
+  await page.says("a/b/");
+  await page.wait(1_000);
+  const before = page.calls.length;
+  await write("a/2", "");
+  await write("a/2", "an update");
+  await others.delete({ key: "a/1" });
+  await page.wait(2_000);
+  expect(page.calls.slice(before)).toEqual(["Range"]);
+  await others.delete({ key: "a/2" });
+  await page.until(() => textOf(all("aside ul")[0]) === "b/" || undefined);
+});
+
+test("the tree shows a key that was written between its listing and the start of the watch", async () => {
+  const { page, write } = await openKeys("#/keys", { early: "" });
+  const held: (() => void)[] = [];
+  page.intercept(async (method, respond) => {
+    if (method === "Watch") await new Promise<void>((resolve) => held.push(resolve));
+    return respond();
+  });
+  await page.says("early");
+  await write("between", "");
+  held.pop()?.();
+  await page.says("between");
+});
+
+test("the tree follows a store that changes faster than it loads", async () => {
+  const { page, write } = await openKeys("#/keys/a", { a: "" });
+  await page.press("a");
+  page.intercept(async (method, respond) => {
+    if (method === "Range") await new Promise((resolve) => setTimeout(resolve, 1_000));
+    return respond();
+  });
+  const before = page.calls.length;
+  for (let at = 10; at < 60; at += 1) {
+    await write(`key-${at}`, "");
+    await page.wait(100);
   }
+  expect(page.text()).toContain("key-30");
+  expect(page.calls.length - before).toBeLessThan(6);
+  await page.says("key-59");
 });

@@ -173,7 +173,7 @@ test("adds, force-promotes and removes members", async () => {
   await page.press("Transfer");
   await page.enter("To", "4");
   await page.press("Transfer", "dialog");
-  await page.says("Node 4 leads.");
+  await page.says("Leadership was transferred to node 4.");
   await page.press("Compact");
   await page.press("Compact", "dialog");
   await page.says("The log begins with entry 41. Its file has 4 KiB, of which 1 KiB are free");
@@ -251,4 +251,19 @@ test.each([
   await vi.advanceTimersByTimeAsync(patienceMs);
   const error = await page.until(() => failure);
   expect(error).toMatchObject({ rawMessage: `the node has sent nothing for ${silence}` });
+});
+
+test("refuses a node ID that is too large, and says when the outcome of a change is unknown", async () => {
+  const group = new Group();
+  group.cut = { call: 0, isDone: true };
+  const page = await openConsole(group.routes, "#/operate");
+  await page.press("Add a node");
+  await page.enter("Node ID", "9".repeat(20));
+  await page.enter("Address", "h:4");
+  await page.press("Add", "dialog");
+  await page.says("A node ID is at most 18446744073709551615: choose a smaller one.");
+  expect(page.text()).not.toContain("unknown");
+  await page.enter("Node ID", "4");
+  await page.press("Add", "dialog");
+  await page.says("Cut off. The outcome is unknown");
 });

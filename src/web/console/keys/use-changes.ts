@@ -1,0 +1,111 @@
+// Watches the store, for the list of live changes and for the tree of keys.
+
+import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { type KeyValue, type WatchEvent, WatchEvent_Kind } from "../../../gen/service_pb.js";
+import { kv, messageOf, reasonOf } from "../calls.js";
+import { untilSilent } from "../parts/until-silent.js";
+import { pause } from "../parts/use-polled.js";
+import { peek } from "./listing.js";
+
+/** These codes mean that the user has no access, so a retry does not help. */
+const PERMANENT_CODES: readonly Code[] = [Code.PermissionDenied, Code.Unauthenticated];
+const KEPT = 200;
+/** The node sends a progress notification every ten seconds. */
+const SILENCE = { betweenMs: 25_000 };
+
+export interface Line {
+  readonly id: string;
+  /** The time of the write, as far as it is known. */
+  readonly at: string;
+  readonly isDeleted: boolean;
+  readonly entry: KeyValue;
+}
+
+export interface KeysChange {
+  /** The keys that were created or deleted. */
+  readonly keys: readonly string[];
+  /** Set when the watch begins. It does not report the changes up to this revision. */
+  readonly missedUpTo: bigint | undefined;
+}
+
+export type KeysListener = (change: KeysChange) => void;
+
+export interface Changes {
+  /** Newest first. A new change causes no render. */
+  readonly newest: { readonly current: readonly Line[] };
+  readonly isOpen: boolean;
+  readonly problem: string | undefined;
+  /** The time at which changes were missed. Undefined if none were. */
+  readonly gapAt: string | undefined;
+  readonly listeners: Set<KeysListener>;
+}
+
+/** Watches the changes below a prefix, and reconnects when the stream ends. */
+export function useChanges(prefix: string): Changes {
+  const [problem, setProblem] = useState<string>();
+  const [isOpen, setOpen] = useState(false);
+  const [gapAt, setGapAt] = useState<string>();
+  const newest = useRef<readonly Line[]>([]);
+  const [listeners] = useState(() => new Set<KeysListener>());
+  useEffect(() => {
+    const end = new AbortController();
+    const { signal } = end;
+    /** The next revision to watch. 0 starts at the current one. */
+    let next = 0n;
+    const listen = async () => {
+      const range = { range: { case: "prefix", value: prefix } } as const;
+      // Drop the events of a partly received revision, because the node sends all of them again.
+      if (next > 0n) newest.current = newest.current.filter(({ entry }) => entry.modRevision < next);
+      const missedUpTo = next > 0n ? (await peek(prefix, signal)).revision : 0n;
+      const watch = (call: CallOptions) => kv.watch({ range, fromRevision: next }, call);
+      for await (const { events, revision } of untilSilent(watch, signal, SILENCE)) {
+        setOpen(true);
+        setProblem(undefined);
+        newest.current = [...linesOf(events, missedUpTo).reverse(), ...newest.current].slice(0, KEPT);
+        const change = { keys: createdOrDeleted(events), missedUpTo: next === 0n ? revision : undefined };
+        for (const listener of listeners) listener(change);
+        next = revision + 1n;
+      }
+    };
+    const follow = async () => {
+      while (!signal.aborted) {
+        try {
+          await listen();
+        } catch (error) {
+          if (signal.aborted) return;
+          setOpen(false);
+          setProblem(messageOf(error));
+          if (PERMANENT_CODES.includes(ConnectError.from(error).code)) return;
+          if (reasonOf(error) === "compacted") {
+            next = 0n;
+            setGapAt(new Date().toLocaleTimeString());
+          }
+        }
+        // The node may have been stopped, and may come back.
+        setOpen(false);
+        await pause(signal);
+      }
+    };
+    void follow();
+    return () => end.abort();
+  }, [prefix]);
+  return { newest, isOpen, problem, gapAt, listeners };
+}
+
+function createdOrDeleted(events: readonly WatchEvent[]): string[] {
+  return events.flatMap(({ kind, entry }) =>
+    entry !== undefined && (kind === WatchEvent_Kind.DELETE || entry.version === 1n) ? [entry.key] : [],
+  );
+}
+
+/** @param missedUpTo changes up to and including this revision were written while the console was disconnected */
+function linesOf(events: readonly WatchEvent[], missedUpTo: bigint): Line[] {
+  const now = new Date().toLocaleTimeString();
+  return events.flatMap(({ kind, entry }) => {
+    if (entry === undefined) return [];
+    const { modRevision, key } = entry;
+    const at = modRevision <= missedUpTo ? `before ${now}` : now;
+    return [{ id: `${modRevision} ${key}`, at, isDeleted: kind === WatchEvent_Kind.DELETE, entry }];
+  });
+}

@@ -1,0 +1,76 @@
+// The notice that the page has lost its node. It links the other consoles, and continues on one of them if it can. The content
+// security policy allows no request to another node, so the page can only navigate there, and cannot test it first.
+
+import { useEffect } from "preact/hooks";
+import type { NodeReport, ProcessReport } from "../../../gen/service_pb.js";
+import { storedToken } from "../session.js";
+import { AsOf } from "./as-of.js";
+import { otherConsoles, type Reports, reachableConsole } from "./other-consoles.js";
+import { isPageHeld } from "./page-holds.js";
+import type { Polled } from "./use-polled.js";
+
+/** Several polls fit into this time, so that one failure does not move the page. */
+const PATIENCE_MS = 3_000;
+
+export interface LostNodeProps {
+  readonly polled: Polled<unknown>;
+  /** The latest response of `polled`. */
+  readonly reports: Reports | undefined;
+  /** The link to the page that shows the reports, unless this page does. */
+  readonly shownAt?: string | undefined;
+}
+
+export function LostNode({ polled, reports, shownAt }: LostNodeProps) {
+  // The browser stores a token for one origin, so another console would show only its login form.
+  const hasToken = storedToken() !== undefined;
+  useMove(
+    polled.isDown && !hasToken ? reports && reachableConsole(reports, location.origin)?.origin : undefined,
+  );
+  if (polled.problem === undefined) return null;
+  const others = reports === undefined ? [] : otherConsoles(reports);
+  const links = others.map(({ id, origin }, at) => (
+    <span key={`${id}`}>
+      {at > 0 && " or "}
+      <a href={samePageAt(origin)}>node {`${id}`}</a>
+    </span>
+  ));
+  const advice =
+    links.length === 0 ? undefined : (
+      <>
+        {hasToken ? "Log in" : "Continue"} on {links}.
+      </>
+    );
+  if (shownAt === undefined)
+    return (
+      <div class="trouble">
+        <AsOf polled={polled}>{advice}</AsOf>
+      </div>
+    );
+  return (
+    <p class="notice bad trouble">
+      {polled.problem} {advice ?? <a href={shownAt}>See why</a>}
+    </p>
+  );
+}
+
+/** Replaces the last report of the lost node, which must not seem to run. */
+export function asSilent<Report extends NodeReport | ProcessReport>(report: Report): Report {
+  return { ...report, metrics: undefined, problem: "this browser cannot reach it" };
+}
+
+/** Opens this page at another origin, as soon as that loses nothing. A hidden page waits, because its node may come back. */
+function useMove(origin: string | undefined): void {
+  useEffect(() => {
+    if (origin === undefined) return;
+    const timer = setInterval(() => {
+      if (isPageHeld() || document.visibilityState !== "visible") return;
+      clearInterval(timer);
+      location.assign(samePageAt(origin));
+    }, PATIENCE_MS);
+    return () => clearInterval(timer);
+  }, [origin]);
+}
+
+function samePageAt(origin: string): string {
+  return `${origin}/${location.hash}`;
+}

@@ -1,0 +1,55 @@
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { hasBrowser, useBrowser } from "./support/browser.js";
+import { startConsoles } from "./support/console-cluster.js";
+
+const open = useBrowser();
+
+function privateFile(text: string): string {
+  const path = join(temporaryFolder(), "file");
+  writeFileSync(path, text, { mode: 0o600 });
+  return path;
+}
+
+test.runIf(hasBrowser)("with a client certificate, the page continues on another node over TLS", async () => {
+  const authority = createAuthority("the cluster's authority");
+  const { cert, key, ca } = authority.issue("node");
+  const tls = { certFile: privateFile(cert), keyFile: privateFile(key), caFile: privateFile(ca) };
+  const { cluster, url } = await startConsoles(onTestFinished, { tls });
+  const mine = authority.issue("somebody");
+  const clientCertificates = [1n, 2n].map((id) => ({
+    origin: new URL(url(id)).origin,
+    cert: Buffer.from(mine.cert),
+    key: Buffer.from(mine.key),
+  }));
+  const page = await open(url(1n, "cluster"), { ignoreHTTPSErrors: true, clientCertificates });
+  await page.getByRole("row", { name: "Node 2" }).getByText("expire in").waitFor();
+  const next = url(2n, "cluster");
+  await cluster.stopNode(1n);
+  await page.waitForURL(next);
+  await page.getByRole("row", { name: "Node 1" }).getByText("no response").waitFor();
+});
+
+test.runIf(hasBrowser)(
+  "with a token, the page links the other consoles without it, and shows no verdict",
+  async () => {
+    const [admin, peer] = [createToken("boss", ["admin"]), createToken("nodes", ["peer"])];
+    const tokensFile = privateFile([admin, peer].flatMap(tokenLines).join("\n"));
+    const access = { tokensFile, peerTokenFile: privateFile(peer.token) };
+    const { cluster, url } = await startConsoles(onTestFinished, { access });
+    const page = await open(url(1n, "cluster"));
+    await page.getByLabel("Token").fill(admin.token);
+    await page.getByRole("button", { name: "Log in" }).click();
+    await page.getByText(/No problems found|checks found nothing wrong/).waitFor();
+    await cluster.stopNode(1n);
+    await page.getByRole("row", { name: "Node 1" }).getByText("no response").waitFor();
+    expect(await page.locator(".findings").count()).toBe(0);
+    await page.getByRole("link", { name: "node 3" }).click();
+    await page.getByText("This node requires an access token.").waitFor();
+    expect(page.url()).toBe(url(3n, "cluster"));
+  },
+);
