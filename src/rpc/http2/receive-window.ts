@@ -15,10 +15,13 @@ export class ReceiveWindow {
     return this.#free >= 0;
   }
 
-  /** Releases bytes. Returns the increment to announce, which is 0 until half of the window is free. */
-  release(bytes: number): number {
+  /**
+   * Releases bytes. Returns the increment to announce, which is 0 until half of the window is free.
+   * @param currentBytes the size to which the window has shrunk. `take` still allows the full size, for the data in flight
+   */
+  release(bytes: number, currentBytes: number = this.bytes): number {
     this.#unannounced += bytes;
-    if (this.#unannounced * 2 < this.bytes) return 0;
+    if (this.#unannounced * 2 < currentBytes) return 0;
     const announced = this.#unannounced;
     this.#free += announced;
     this.#unannounced = 0;

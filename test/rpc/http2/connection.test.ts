@@ -196,8 +196,7 @@ class Conversation {
       if (!request.hasSentAll)
         mustBeRestored(STREAM_WINDOW, request.window + served.arrived - served.taken, "a stream's window");
     }
-    const held = open.reduce((bytes, { arrived, taken }) => bytes + arrived - taken, 0);
-    mustBeRestored(WINDOW, client.window + held, "the connection's window");
+    mustBeRestored(WINDOW, client.window, "the connection's window");
   }
 
   /** Completes all open requests and responses. */

@@ -159,18 +159,38 @@ test.each([
 });
 
 test.each([
-  [70_000, 70_000],
+  [70_000, 35_000],
   // No setting can shrink the connection window below its initial size.
-  [1_000, WINDOW],
-])("a session window of %i bytes lets all requests together buffer %i", async (sessionWindowBytes, most) => {
-  const { receive, served } = await readyConnection({ sessionWindowBytes });
-  const ids = [1, 3, 5, 7, 9];
-  await receive(...ids.map(post));
-  for (const stream of served.values()) stream.pause();
-  expect(await receive(...ids.map((id) => body(id, most / ids.length)))).toEqual([]);
-  expect(await receive(body(1, 1))).toEqual([
-    "GOAWAY after 9: FLOW_CONTROL_ERROR DATA exceeds the flow-control window of the connection",
-  ]);
+  [1_000, 32_768],
+])(
+  "a session window of %i bytes reopens after %i, even if its streams are paused",
+  async (sessionWindowBytes, half) => {
+    const { receive, stream } = await readyConnection({ sessionWindowBytes });
+    await receive(post(1));
+    stream(1).pause();
+    expect(await receive(body(1, 16_000), body(1, 16_000), body(1, half - 32_001))).toEqual([]);
+    expect(await receive(body(1, 1))).toEqual([`WINDOW_UPDATE 0: ${half}`]);
+  },
+);
+
+test("stream windows shrink while paused streams hold half of the session window", async () => {
+  const { receive, stream } = await readyConnection({
+    streamWindowBytes: 200_000,
+    sessionWindowBytes: 400_000,
+  });
+  const bodies = (id: number, bytes: number) =>
+    Array.from({ length: bytes / 10_000 }, () => body(id, 10_000));
+  const ofStreams = async (...frames: readonly Buffer[]) =>
+    (await receive(...frames)).filter((each) => !each.startsWith("WINDOW_UPDATE 0"));
+  await receive(post(1), post(3), post(5));
+  for (const id of [1, 3]) stream(id).pause();
+  expect(await ofStreams(...bodies(1, 200_000), ...bodies(5, 90_000))).toEqual([]);
+  // Without that update, the window of stream 5 would stay negative.
+  expect(await ofStreams(body(3, 1))).toEqual([`SETTINGS 4=${WINDOW}`, "WINDOW_UPDATE 5: 90000"]);
+  expect(await ofStreams(...bodies(5, 40_000))).toEqual(["WINDOW_UPDATE 5: 40000"]);
+  // The client may have sent this before it saw the setting.
+  expect(await ofStreams(...bodies(3, 90_000))).toEqual([]);
+  expect(await ofStreams(frame(Type.rstStream, 0, 1, uint32(8)))).toEqual(["SETTINGS 4=200000"]);
 });
 
 test("the latest INITIAL_WINDOW_SIZE applies and survives other settings", async () => {
