@@ -30,6 +30,7 @@ import type { CallGuard } from "../../rpc/calls/call-guard.js";
 import { eachRoute, type RouteOptions } from "../../rpc/calls/each-route.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { type Connection, connectionKey } from "../../rpc/connection.js";
+import { errorForConnect, fitGrpcErrors } from "../../rpc/protocols/grpc-status.js";
 import { PROXY_BUFFERING_HEADER } from "../../rpc/wire/headers.js";
 import { guardedCall, guardInterceptor } from "../security/guard-interceptor.js";
 import type { TlsOptions } from "../security/tls.js";
@@ -131,7 +132,7 @@ export class MountedRoutes {
       writeMaxBytes: maxBytes,
       shutdownSignal: this.#shutdown.signal,
       ...route.options,
-      interceptors: [guardInterceptor(guard), ...(route.options?.interceptors ?? [])],
+      interceptors: [fitGrpcErrors, guardInterceptor(guard), ...(route.options?.interceptors ?? [])],
     });
     return route.handler;
   }
@@ -163,8 +164,9 @@ function checkServer(connection: Connection, tls: TlsOptions | undefined): void 
 function refuse(
   method: DescMethod,
   request: UniversalServerRequest,
-  error: unknown,
+  thrown: unknown,
 ): Promise<UniversalServerResponse> {
+  const error = errorForConnect(thrown, request.header);
   const body: AsyncIterable<Uint8Array> = {
     [Symbol.asyncIterator]: () => ({ next: () => Promise.reject(error), throw: () => Promise.reject(error) }),
   };

@@ -82,6 +82,19 @@ describe.each(Object.entries(SERVERS))("on %s", (_, serve) => {
     await expect.poll(() => joiner.metrics().node.counters.snapshotsInstalled).toBeGreaterThan(0);
   });
 
+  test("a gRPC caller gets the code of an error whose message is long and malformed", async () => {
+    const create = (): never => {
+      throw new ConnectError("\ud83d is taken, ".repeat(1_000), Code.AlreadyExists);
+    };
+    const { at, replica } = await single({
+      routes: () => (router) => void router.service(Topics, { create }),
+    });
+    await closedWithTest(serve(replica.adapterOptions(), portOf(at.address)));
+    const { code, metadata } = await errorOf(createClient(Topics, transportTo(at, "gRPC")).create({}));
+    expect(code).toBe(Code.AlreadyExists);
+    expect(metadata.get("grpc-message")?.length).toBeLessThan(8_000);
+  });
+
   test("the command operates a node with one group", async () => {
     const { at, replica } = await single();
     await closedWithTest(serve(replica.adapterOptions(), portOf(at.address)));
