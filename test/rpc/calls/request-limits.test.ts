@@ -106,3 +106,14 @@ test("an exchange ends when a call has too many headers", async () => {
   const call = nodeWith().open({ path: EXCHANGE_PATH, type: "application/connect+proto" });
   expect(textOf(await call.finish(Buffer.concat(calls)))).toContain("headers of a call exceed");
 });
+
+test.each([
+  ["application/grpc", "grpc-encoding", "grpc-accept-encoding"],
+  ["application/grpc-web", "grpc-encoding", "grpc-accept-encoding"],
+  ["application/proto", "content-encoding", "accept-encoding"],
+])("a refused compression of %s is answered with the accepted ones", async (type, header, acceptHeader) => {
+  const { headers } = await nodeWith()
+    .open({ path: GET, type }, { [header]: "zip" })
+    .finish();
+  expect(headers[0]?.[acceptHeader]).toBe("gzip,br");
+});
