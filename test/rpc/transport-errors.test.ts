@@ -117,10 +117,17 @@ test.each([
   ["does not use TLS", ["ERR_SSL_WRONG_VERSION_NUMBER", "ERR_SSL_PACKET_LENGTH_TOO_LONG"]],
   [
     "requires a client certificate",
-    ["ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED", "ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE"],
+    [
+      "ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED",
+      "ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE",
+      "ERR_SSL_SSL/TLS_ALERT_HANDSHAKE_FAILURE",
+    ],
   ],
   ["does not trust the CA", ["ERR_SSL_TLSV1_ALERT_UNKNOWN_CA"]],
-  ["the presented certificate has expired", ["ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED"]],
+  [
+    "the presented certificate has expired",
+    ["ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED", "ERR_SSL_SSL/TLS_ALERT_CERTIFICATE_EXPIRED"],
+  ],
   ["its certificate has expired", ["CERT_HAS_EXPIRED"]],
   [
     "untrusted CA",
