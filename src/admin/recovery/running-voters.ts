@@ -8,6 +8,7 @@ import { ConnectDialer } from "../../protocol/connect-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { isJoint, type Membership } from "../../raft/runtime/membership/membership.js";
 import { splitAddress } from "../../rpc/dialing/address.js";
+import { PATIENT_CONNECT } from "../../rpc/sessions/address-race.js";
 import { hasMajority } from "./plan-recovery.js";
 
 interface Change {
@@ -135,7 +136,7 @@ async function hostedReplicas(transport: Transport): Promise<Replicas | undefine
 async function connectTo(address: string): Promise<Contact["result"]> {
   const target = splitAddress(address);
   if ("problem" in target) return "silent";
-  const socket = connect(target);
+  const socket = connect({ ...target, ...PATIENT_CONNECT });
   try {
     await once(socket, "connect", { signal: AbortSignal.timeout(DEADLINE_MS) });
     return "responded";

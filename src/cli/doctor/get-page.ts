@@ -3,6 +3,7 @@
 import { request as requestHttp } from "node:http";
 import { request as requestHttps } from "node:https";
 import { type ClientTls, clientTls } from "../../rpc/dialing/tls.js";
+import { PATIENT_CONNECT } from "../../rpc/sessions/address-race.js";
 
 export interface PageOptions {
   readonly tls: ClientTls | undefined;
@@ -26,6 +27,7 @@ export function getPage(address: string, path: string, options: PageOptions): Pr
     headers: authorization === undefined ? {} : { authorization },
     signal: AbortSignal.timeout(timeoutMs),
     agent: false,
+    ...PATIENT_CONNECT,
   } as const;
   return new Promise((resolve, reject) => {
     const call =

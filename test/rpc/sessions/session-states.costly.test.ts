@@ -1,7 +1,7 @@
 // Tests the exact conditions of each state transition of a session, using a manual clock.
 
 import { once } from "node:events";
-import type { Http2Session } from "node:http2";
+import type { Http2Session, ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { describe, expect, it } from "vitest";
 import type { Http2SessionOptions } from "../../../src/rpc/sessions/http2-session.js";
@@ -332,6 +332,26 @@ describe("a silent session with a patient call", () => {
 });
 
 describe("a ready session", () => {
+  it("is replaced before its stream ids run out, and closes with its last stream", async () => {
+    const { server, session, stream, losses } = await open();
+    const connection = stream.here.session ?? expect.fail();
+    const closed = closeOf(connection);
+    Reflect.get(connection, "setNextStreamID").call(connection, 2 ** 31 - 9);
+    const respond = (there: ServerHttp2Stream) => there.respond({ ":status": 200 }, { endStream: true });
+    server.sessions[0]?.on("stream", respond);
+    const last = await Promise.all([1, 2, 3].map(() => session.request("POST", "/any", {})));
+    await Promise.all(last.map((here) => once(here.resume().end(), "response")));
+    const next = await server.streamOf(session.request("POST", "/any", {}));
+    expect([next.here.id, session.isCurrent(stream.here), connection.closed, losses()]).toEqual([
+      1,
+      false,
+      false,
+      0,
+    ]);
+    await end(stream);
+    await closed;
+  });
+
   it("opens streams with the given options and disables server push", async () => {
     const { server, session } = await open();
     const { here, there, headers } = await server.streamOf(
