@@ -4,6 +4,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Lock } from "../../client/store/lock.js";
+import { MAX_DELAY_MS } from "../../util/system-clock.js";
 import { hasCode, messageOf } from "../../util/thrown.js";
 import { LOCK_KEY_VARIABLE, LOCK_REVISION_VARIABLE } from "../arguments.js";
 import { ExitStatus, usage } from "../exit-status.js";
@@ -63,7 +64,7 @@ export async function runLocked(
   const lost = () => {
     stop();
     clearTimeout(killing);
-    killing = setTimeout(kill, lock.lease.marginMs / 2);
+    killing = setTimeout(kill, Math.min(lock.lease.marginMs / 2, MAX_DELAY_MS));
   };
   if (lock.signal.aborted) lost();
   else if (signals.first.aborted) stop();

@@ -14,6 +14,7 @@ import { isTlsMismatch } from "../../rpc/transport-errors.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
+import type { Cancel } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { systemClock } from "../../util/system-clock.js";
 import { type AttemptFailure, failureOf, PlacementError } from "../error.js";
@@ -274,7 +275,7 @@ class WatchStream {
   readonly #controller: AbortController;
   readonly #silenceMs: number;
   readonly #abort = () => this.#controller.abort();
-  #timer: NodeJS.Timeout | undefined;
+  #cancelTimer: Cancel | undefined;
 
   constructor(progressIntervalMs: number, signal: AbortSignal) {
     this.#controller = abortedWith(signal);
@@ -289,11 +290,11 @@ class WatchStream {
 
   /** Starts the timeout for the node's next response. */
   startTimer(): void {
-    this.#timer = setTimeout(this.#abort, this.#silenceMs);
+    this.#cancelTimer = systemClock.after(this.#silenceMs, this.#abort);
   }
 
   stopTimer(): void {
-    clearTimeout(this.#timer);
+    this.#cancelTimer?.();
   }
 
   close(): void {

@@ -142,6 +142,20 @@ test.each<[string, Interceptor, number | undefined]>([
   expect((await errorOf(responses[Symbol.asyncIterator]().next())).code).toBe(Code.DeadlineExceeded);
 });
 
+test.each([30 * 86_400_000, Number.POSITIVE_INFINITY])(
+  "a stream with a timeout of %d ms has no deadline",
+  async (timeoutMs) => {
+    const { address } = await serve((router) =>
+      router.rpc(Topics.method.watch, (_, context) =>
+        createAsyncIterable([{ value: `${context.timeoutMs()}` }]),
+      ),
+    );
+    const values: string[] = [];
+    for await (const { value } of clientOf([address]).watch({}, { timeoutMs })) values.push(value);
+    expect(values).toEqual(["undefined"]);
+  },
+);
+
 test("a stream passes through an interceptor to its end", async () => {
   const sent = [{ value: "a" }, { value: "b" }];
   const { address } = await serve((router) =>

@@ -69,6 +69,15 @@ test("a watch waits at least two seconds for a node, however short the progress 
   ]);
 });
 
+test("a watch waits for its node if the progress interval is too long for a timer", async () => {
+  const { client, callsOf } = scriptedClient(inOrder("Watch", "silence", MARK), { endpoints: "a:1,b:1" });
+  const updates = client.watch({ key: "k" }, { progressIntervalMs: 2 ** 31 });
+  void updates.next();
+  await vi.advanceTimersByTimeAsync(60_000);
+  expect(callsOf("Watch")).toHaveLength(1);
+  await updates.return(undefined);
+});
+
 test("a watch leaves a node that goes silent in the middle of a revision", async () => {
   const { attempts } = await follow(2, [MARK, { revision: "2", partial: true }, "silence"], MARK);
   expect(attempts).toEqual(["a:1 at 0", "b:1 at 20000"]);

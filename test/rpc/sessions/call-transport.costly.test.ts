@@ -8,15 +8,19 @@ import { expect, onTestFinished, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { NEEDS_RESPONSE_HEADERS } from "../../../src/rpc/dialing/peer-dialer.js";
+import { Topics } from "../../server/services/own-service.js";
 import { dialerOf } from "../../support/client.js";
+import { gate } from "../../support/gate.js";
 import { onLoopback } from "../support/loopback.js";
 
+const MIB = 1024 * 1024;
 const OWN_STREAM = { contextValues: createContextValues().set(NEEDS_RESPONSE_HEADERS, true) };
 
 function dial(port: number) {
   // Both ends share this process, so a stall of the machine must not count as a frozen peer.
   const dialer = dialerOf({ limits: { pingTimeoutMs: 60_000, closeGraceMs: 50 } });
-  return { dialer, client: createClient(KvService, dialer.dial(`127.0.0.1:${port}`)) };
+  const transport = dialer.dial(`127.0.0.1:${port}`);
+  return { dialer, transport, client: createClient(KvService, transport) };
 }
 
 // Node.js 24 and later close a connection after 1,000 frames for cancelled streams.
@@ -60,6 +64,28 @@ test.each([
   expect(await write).toMatchObject({ revision: 7n });
 });
 
+test.each([60_000.5, 30 * 86_400_000, Number.POSITIVE_INFINITY])(
+  "calls succeed with a timeout of %d ms",
+  async (timeoutMs) => {
+    const listener = await listenHttp2({
+      ...onLoopback(),
+      routes: (router) =>
+        router.service(KvService, {
+          get: () => ({ found: true }),
+          async *watch() {
+            yield { revision: 7n };
+          },
+        }),
+    });
+    onTestFinished(() => listener.close());
+    const { client } = dial(listener.address.port);
+    expect(await client.get({}, { ...OWN_STREAM, timeoutMs })).toMatchObject({ found: true });
+    const revisions: bigint[] = [];
+    for await (const { revision } of client.watch({}, { timeoutMs })) revisions.push(revision);
+    expect(revisions).toEqual([7n]);
+  },
+);
+
 const PROTO = { "content-type": "application/proto" };
 
 test.each<[string, (stream: ServerHttp2Stream) => void, boolean]>([
@@ -85,4 +111,44 @@ test.each<[string, (stream: ServerHttp2Stream) => void, boolean]>([
   const error = await client.set({}, OWN_STREAM).catch((thrown: unknown) => thrown);
   expect(error).toMatchObject({ code: Code.Unavailable });
   expect(dialer.neverSent(error)).toBe(isUnsent);
+});
+
+test("slow uploads neither block other calls nor exceed the memory budget", async () => {
+  const [UPLOADS, CHUNKS] = [30, 100];
+  const { opened: released, open: release } = gate();
+  const listener = await listenHttp2({
+    ...onLoopback(),
+    // The windows of all uploads together are twice the budget.
+    limits: {
+      streamWindowBytes: MIB,
+      sessionWindowBytes: 4 * MIB,
+      maxCallMemoryBytes: 15 * MIB,
+      maxMessageBytes: MIB,
+      maxEnvelopeBytes: MIB,
+    },
+    routes: (router) =>
+      router.service(Topics, {
+        create: () => ({ value: "passed" }),
+        upload: async (chunks) => {
+          await released;
+          let count = 0;
+          for await (const _ of chunks) count += 1;
+          return { value: `${count}` };
+        },
+      }),
+  });
+  onTestFinished(() => listener.close());
+  const client = createClient(Topics, dial(listener.address.port).transport);
+  let sent = 0;
+  async function* chunks() {
+    for (let count = 0; count < CHUNKS; count += 1, sent += 1) yield { value: "x".repeat(12_000) };
+  }
+  const uploads = Promise.all(Array.from({ length: UPLOADS }, () => client.upload(chunks())));
+  // Flow control has stopped the uploads once several calls pass without a further chunk.
+  for (let before = -1; before !== sent; ) {
+    before = sent;
+    for (const _ of [1, 2, 3]) expect((await client.create({})).value).toBe("passed");
+  }
+  release();
+  expect((await uploads).map(({ value }) => value)).toEqual(Array(UPLOADS).fill(`${CHUNKS}`));
 });
