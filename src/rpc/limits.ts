@@ -26,7 +26,10 @@ export interface RpcLimits {
    * four times in each election timeout.
    */
   readonly backoffMaxMs: number;
-  /** The HTTP/2 flow-control window of a stream. Default 4 MiB. */
+  /**
+   * The HTTP/2 flow-control window of a stream. Default 4 MiB. A listener lowers it to 64 KiB on a connection whose unread requests
+   * exceed half of `sessionWindowBytes`.
+   */
   readonly streamWindowBytes: number;
   /** The HTTP/2 flow-control window of a connection. Default 16 MiB. */
   readonly sessionWindowBytes: number;
