@@ -123,7 +123,7 @@ const KINDS = [
 type Release = "first" | "migrated" | "movingIn" | "database";
 
 /** Three nodes that pay items all the time, and an address for a fourth. */
-async function payingCluster(isDurable: boolean) {
+async function payingCluster(isDurable: boolean, firstRelease: Release = "first") {
   const folder = temporaryFolder();
   const addresses = (await freePorts(4)).map((port) => `127.0.0.1:${port}`);
   const members = addresses.slice(0, 3).map((address, at) => ({ id: at + 1, address }));
@@ -164,7 +164,7 @@ async function payingCluster(isDurable: boolean) {
   const launch = async (
     id: number,
     checkout: string | undefined,
-    release: Release = "first",
+    release: Release = firstRelease,
   ): Promise<void> => {
     if (nodes.has(id)) await stop(id);
     const prefix = `run${runs.length}`;
@@ -239,6 +239,16 @@ test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
 
     const add = ["member", "add", "4", addresses[3] ?? ""];
     await Promise.all([launch(4, PROJECT_ROOT, "database"), retryUntilOk(add, env)]);
+    await expectPaidOnce(formatWith("database"), DATABASE_VERSION);
+  },
+);
+
+test.skipIf(OLDER_CHECKOUT === undefined)(
+  "a database pays each item once while it is upgraded, and then rolled back",
+  async () => {
+    const { roll, expectPaidOnce } = await payingCluster(true, "database");
+    await roll([1, 2, 3], PROJECT_ROOT);
+    await roll([1, 2, 3], OLDER_CHECKOUT);
     await expectPaidOnce(formatWith("database"), DATABASE_VERSION);
   },
 );
