@@ -49,7 +49,6 @@ test.runIf(hasBrowser)("the page of a group links to each value of its state in 
 
 test.runIf(hasBrowser)("the search finds keys of each type, and a row leads back to its page", async () => {
   const machine = defineDatabase({
-    strict: true,
     tables: {
       digits: table<string, number>(),
       bigints: table<bigint, number>(),
