@@ -60,10 +60,10 @@ const replica = await embedRaftNode({
       }
     : undefined,
   insecurePeers: INSECURE_PEERS === "true",
-  // Without tokens, whoever may call this node can read and delete every row. Without TLS, the nodes need a peer token too.
+  // With tokens but without TLS, the nodes need a peer token too.
   access: { tokensFile: TOKENS_FILE || undefined, peerTokenFile: PEER_TOKEN_FILE || undefined },
   machine,
-  // Programs that are no members, such as seats-client.mjs, can call this list. A token of the role `client` allows nothing else.
+  // Programs that are no members, such as seats-client.mjs, can call this list, and reach no other data.
   expose: {
     commands: ["book"],
     queries: { holders: { input: Seat.optional() } },

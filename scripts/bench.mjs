@@ -6,12 +6,14 @@ import { mkdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
+import { useTemporaryHome } from "./temporary-home.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 // The bundle is written inside node_modules, so that it can resolve its external packages.
 const folder = join(root, "node_modules", ".cache", "raft-node");
 const bundle = join(folder, `bench-${process.pid}.mjs`);
 mkdirSync(folder, { recursive: true });
+const removeHome = useTemporaryHome();
 try {
   await build({
     entryPoints: [join(root, "bench", "main.ts")],
@@ -40,4 +42,5 @@ try {
   process.exitCode = status ?? 1;
 } finally {
   rmSync(bundle, { force: true });
+  removeHome();
 }

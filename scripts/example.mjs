@@ -68,9 +68,12 @@ async function freeAddresses(length) {
   return addresses;
 }
 
-/** The program inherits no variables, because one such as LISTEN or TOKEN would configure it. */
+/** The program inherits no variables, because one such as LISTEN or TOKEN would configure it. Nodes keep a token in their home. */
 function start(name, file, env) {
-  const child = spawn(process.execPath, [file], { cwd: folder, env });
+  const child = spawn(process.execPath, [file], {
+    cwd: folder,
+    env: { ...env, HOME: folder, USERPROFILE: folder },
+  });
   const closed = once(child, "close");
   const kill = () => {
     child.kill("SIGKILL");

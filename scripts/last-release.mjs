@@ -18,6 +18,7 @@ import { tmpdir } from "node:os";
 import { dirname, join, relative } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { ensureBuilt } from "./ensure-built.mjs";
+import { useTemporaryHome } from "./temporary-home.mjs";
 import { REPORT_FLAGS } from "./test-report.mjs";
 
 /** The commit of the last release. */
@@ -64,6 +65,7 @@ const TITLES_IF_CHANGED = {
 };
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
+process.on("exit", useTemporaryHome());
 const VITEST = join(root, "node_modules/vitest/vitest.mjs");
 const COMPILER = join(root, "node_modules/typescript/bin/tsc");
 

@@ -7,9 +7,11 @@ import { pathToFileURL } from "node:url";
 import { build } from "esbuild";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { root } from "./simulator-bundle.mjs";
+import { useTemporaryHome } from "./temporary-home.mjs";
 import { VITEST_RUNS } from "./vitest-runs.mjs";
 
 const [name, ...args] = process.argv.slice(2);
+process.on("exit", useTemporaryHome());
 
 async function load(entry) {
   // The bundle is written inside node_modules, so that it can resolve its external packages.

@@ -1,11 +1,10 @@
-// Discovers every RPC from the generated descriptors, and checks that it rejects callers without a certificate, with an unknown
-// token or with the wrong role. Peer RPCs must also check the caller's name, cluster and membership.
+// Checks that every RPC rejects callers without a certificate, with an unknown token or with the wrong role.
+// Peer RPCs must also check the caller's name, cluster and membership.
 
-import { readdirSync, writeFileSync } from "node:fs";
-import { basename, join } from "node:path";
-import type { DescMethod, DescMethodStreaming, DescMethodUnary, DescService } from "@bufbuild/protobuf";
-import { isMessage } from "@bufbuild/protobuf";
-import { Code, ConnectError, type Transport } from "@connectrpc/connect";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { DescMethod, DescService } from "@bufbuild/protobuf";
+import { Code, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/client/store/client.js";
@@ -17,20 +16,17 @@ import {
   RaftClientService,
   RaftDiscoveryService,
   RaftHostService,
-  StreamRaftMessagesResponseSchema,
   TableService,
 } from "../../src/gen/service_pb.js";
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/raft/transport/headers.js";
-import { connectErrorOf } from "../../src/rpc/wire/call-error.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../src/server/services/access/access-policy.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
-import { isDesktopFile } from "../../src/util/desktop-files.js";
 import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
+import { errorOfCall, everyMethod } from "../support/every-method.js";
 import { onceAllRespond } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestCluster } from "./cluster.js";
 
-const GENERATED = new URL("../../src/gen/", import.meta.url);
 /** Callers get their token from this RPC. */
 const OPEN: readonly DescMethod[] = [Auth.method.authenticate];
 /**
@@ -51,53 +47,10 @@ const NAMELESS: readonly DescMethod[] = [
   PlacementCenterService.method.sendRaftCommand,
 ];
 
-function isService(value: unknown): value is DescService {
-  return typeof value === "object" && value !== null && "kind" in value && value.kind === "service";
-}
-
-async function everyMethod(): Promise<readonly DescMethod[]> {
-  const files = readdirSync(GENERATED, { recursive: true, encoding: "utf8" });
-  const modules: readonly object[] = await Promise.all(
-    files
-      .filter((path) => path.endsWith("_pb.ts") && !isDesktopFile(basename(path)))
-      .map((path) => import(new URL(path.replaceAll("\\", "/"), GENERATED).href)),
-  );
-  return modules
-    .flatMap((module) => Object.values(module).filter(isService))
-    .flatMap(({ methods }) => methods);
-}
-
-const isUnary = (method: DescMethod): method is DescMethodUnary => method.methodKind === "unary";
-const isStreaming = (method: DescMethod): method is DescMethodStreaming => !isUnary(method);
-
-async function* one(request: Record<string, unknown>) {
-  yield request;
-}
-
-const { sendRaftMessage, streamRaftMessages, installSnapshot } = PlacementCenterService.method;
-/** These requests carry a message, because access to a group is checked only when one arrives. A process may have many groups. */
-const REQUESTS = new Map<DescMethod, Record<string, unknown>>([
-  [sendRaftMessage, { message: [new Uint8Array(1)] }],
-  [streamRaftMessages, { envelope: { message: [new Uint8Array(1)] } }],
-  [installSnapshot, { part: { case: "header", value: { message: new Uint8Array(1) } } }],
-]);
-
 /** Sends a small request and returns its error code, or `ok`. */
 async function outcome(transport: Transport, method: DescMethod, headers: Record<string, string>) {
-  try {
-    const request = REQUESTS.get(method) ?? {};
-    if (isUnary(method)) await transport.unary(method, undefined, 10_000, headers, request);
-    if (!isStreaming(method)) return "ok";
-    const { message } = await transport.stream(method, undefined, 10_000, headers, one(request));
-    for await (const response of message) {
-      if (isMessage(response, StreamRaftMessagesResponseSchema) && response.error)
-        throw connectErrorOf(response.error);
-      break;
-    }
-    return "ok";
-  } catch (error) {
-    return Code[ConnectError.from(error).code] ?? "unknown";
-  }
+  const error = await errorOfCall(transport, method, headers);
+  return error === undefined ? "ok" : Code[error.code];
 }
 
 async function start(nodes: number) {

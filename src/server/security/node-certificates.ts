@@ -15,6 +15,9 @@ export function peerTls(tls: TlsOptions): TlsOptions {
   return peer === undefined ? tls : { ...peer, peerNames, reloadIntervalMs };
 }
 
+const PEER_NAMES_REMEDY =
+  "list a name that only the nodes' certificates have (peerNames, --tls-peer-names), or give them a CA of their own (peer, --tls-peer-ca)";
+
 export class NodeCertificates {
   readonly #sets: readonly Certificates[];
 
@@ -23,6 +26,7 @@ export class NodeCertificates {
     readonly peers: Certificates,
     /** Used by the listeners that serve only clients. */
     readonly clients: Certificates,
+    private readonly clientsMayActAsNodes: boolean,
   ) {
     this.#sets = [...new Set([peers, clients])];
   }
@@ -40,13 +44,22 @@ export class NodeCertificates {
     let clients = peers;
     try {
       if (peer !== undefined) clients = await Certificates.load({ ...tls, peerNames: undefined }, options);
-      if (shareCa(peers, clients)) checkSharedCa(tls, options.logger);
-      return new NodeCertificates(peers, clients);
+      const clientsMayActAsNodes = tls.peerNames === undefined && shareCa(peers, clients);
+      if (clientsMayActAsNodes) checkSharedCa(tls, options.logger);
+      return new NodeCertificates(peers, clients, clientsMayActAsNodes);
     } catch (error) {
       peers.close();
       clients.close();
       throw error;
     }
+  }
+
+  /** Call it if the node limits its callers. @throws TlsConfigInvalid if their certificates would bypass that limit */
+  requirePeerNames(): void {
+    if (!this.clientsMayActAsNodes) return;
+    throw new TlsConfigInvalid(
+      `every certificate of the CA could act as a node and copy all data, whatever tokens and expose allow: ${PEER_NAMES_REMEDY}`,
+    );
   }
 
   /** The earliest expiry of either set. */
@@ -85,16 +98,15 @@ function shareCa(one: Certificates, other: Certificates): boolean {
 }
 
 /** Without peer names, a client whose CA also signs the nodes counts as a node, and a node can act in the name of any user. */
-function checkSharedCa({ peer, peerNames, certificateUsers }: TlsOptions, logger: Logger): void {
-  if (peerNames !== undefined) return;
-  const remedy =
-    "list the nodes' names (peerNames, --tls-peer-names), or give them a CA of their own (peer, --tls-peer-ca)";
+function checkSharedCa({ peer, certificateUsers }: TlsOptions, logger: Logger): void {
   if (certificateUsers === true) {
-    throw new TlsConfigInvalid(`${USERS_SETTING} need a way to distinguish nodes from clients: ${remedy}`);
+    throw new TlsConfigInvalid(
+      `${USERS_SETTING} need a way to distinguish nodes from clients: ${PEER_NAMES_REMEDY}`,
+    );
   }
   if (peer !== undefined)
     logger.warn(
       { needsAction: true },
-      `one CA signs clients and nodes, so every client may act as a node: ${remedy}`,
+      `one CA signs clients and nodes, so every client may act as a node: ${PEER_NAMES_REMEDY}`,
     );
 }

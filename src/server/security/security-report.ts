@@ -9,7 +9,7 @@ export function securityReport(
   certificates: NodeCertificates | undefined,
 ): SecurityReport {
   return {
-    openAccess: access.openAccess.cause,
+    openAccess: access.openAccessCause,
     tokenFileProblem: access.tokenFileProblem,
     certificateProblem: certificates?.problem,
   };

@@ -27,11 +27,13 @@ type Session =
 const HAS_GROUPS = document.documentElement.dataset["groups"] !== undefined;
 
 const WHY_LOG_IN = "Log in with a token to see the data.";
+const NOT_THE_LOCAL_TOKEN = "That is not the local token of this node.";
 
 export function App() {
   const [session, setSession] = useState<Session>({ kind: "loading" });
   /** True if part of the console is available without a token. */
   const [isGuest, setGuest] = useState(false);
+  const [hasLocalToken, setHasLocalToken] = useState(false);
   /** Aborts the latest login attempt. Results of earlier attempts belong to a different token. */
   const loginAttempt = useRef<AbortController | undefined>(undefined);
   /** The token name of the user who owns the drafts. Undefined until a user has been identified. */
@@ -49,7 +51,13 @@ export function App() {
         if (author.current !== rights.tokenName) dropDrafts();
         author.current = rights.tokenName;
         setGuest(rights.canLogIn && rights.seesCluster);
-        if (rights.canLogIn && !rights.seesCluster) askForToken();
+        setHasLocalToken(rights.hasLocalToken);
+        // Such a node takes an unknown token for none, because the header may be meant for the application.
+        const isWrongToken = rights.hasLocalToken && rights.canLogIn && storedToken() !== undefined;
+        if (isWrongToken) {
+          forgetToken();
+          setSession({ kind: "loggedOut", why: NOT_THE_LOCAL_TOKEN });
+        } else if (rights.canLogIn && !rights.seesCluster) askForToken();
         else setSession({ kind: "loggedIn", rights });
       } catch (error) {
         if (signal.aborted) return;
@@ -102,6 +110,7 @@ export function App() {
     return (
       <Login
         why={session.why}
+        hasLocalToken={hasLocalToken}
         onToken={() => enter(true)}
         onCancel={canDoWithout ? enterWithoutToken : undefined}
       />

@@ -334,6 +334,7 @@ describe("commands against a cluster with tokens and certificates", () => {
         certFile: write("crt", cert),
         keyFile: write("key", key),
         caFile,
+        peerNames: ["node"],
         optionalClientCertificates: true,
       },
       access: {

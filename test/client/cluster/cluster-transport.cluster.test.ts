@@ -352,6 +352,7 @@ test("calls use TLS and a token, and wrong credentials are not retried", async (
         certFile: fileWith(identity.cert),
         keyFile: fileWith(identity.key),
         caFile: fileWith(identity.ca),
+        peerNames: ["node"],
       },
       access: { tokensFile: fileWith(tokenLines(admin).join("\n")) },
       routes: () => (router) => router.rpc(Topics.method.touch, (request) => request),

@@ -8,6 +8,7 @@ import { expect, onTestFinished } from "vitest";
 import { PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
 import { clusterTransport } from "../../../src/client.js";
 import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { readLocalToken } from "../../../src/server/security/local-token.js";
 import { Random } from "../../../src/testing/time/random.js";
 import { Links } from "../../programs/jepsen/links.js";
 import { SocketOwners } from "../../programs/jepsen/socket-owner.js";
@@ -139,7 +140,8 @@ export class Deployment {
     // A page is not atomic, so it may lack a row that was added after the page before it.
     let knownIndex = 0n;
     for (; !this.#isClosed; await sleep(50)) {
-      const page = await admin.readState({ path: ["brokers"] }).catch(() => undefined);
+      const headers = { authorization: `Bearer ${readLocalToken()}` };
+      const page = await admin.readState({ path: ["brokers"] }, { headers }).catch(() => undefined);
       for (const broker of this.leased) {
         if (page === undefined || knownIndex < broker.session || this.#isClosed) continue;
         if (page.rows.some(({ key }) => key === `${broker.id}`)) continue;

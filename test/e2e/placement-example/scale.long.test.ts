@@ -7,6 +7,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { type Placement, PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
 import { clusterTransport, resumeStream } from "../../../src/client.js";
 import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { readLocalToken } from "../../../src/server/security/local-token.js";
 import { freePorts } from "../../support/ports.js";
 import { TestProcess } from "../../support/test-process.js";
 import type { Report } from "./broker-process.js";
@@ -82,7 +83,7 @@ async function startBrokers(
 }
 
 function connectToCluster(endpoints: string[]): Transport {
-  const transport = clusterTransport({ endpoints, deadlineMs: 60_000 });
+  const transport = clusterTransport({ endpoints, deadlineMs: 60_000, token: readLocalToken });
   onTestFinished(() => transport.close());
   return transport;
 }

@@ -228,9 +228,12 @@ test("a node with certificates and tokens serves only a broker that has a token,
   };
   const [TOKEN, adminToken] = [await newToken("client"), await newToken("admin")];
   const env = { ENDPOINTS: `127.0.0.1:${port}`, CA_FILE: "ca.crt" };
-  await run(folder, ["main.mjs"], { ...nodeVariables(env.ENDPOINTS), TLS_DIR: folder, TOKENS_FILE }).says(
-    /listens on port/,
-  );
+  await run(folder, ["main.mjs"], {
+    ...nodeVariables(env.ENDPOINTS),
+    TLS_DIR: folder,
+    PEER_NAMES: "node-1",
+    TOKENS_FILE,
+  }).says(/listens on port/);
 
   for (const language of LANGUAGES) {
     await runBroker(language, folder, { ...env, TOKEN }).says(/has 0 partitions/);

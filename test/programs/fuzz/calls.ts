@@ -13,6 +13,8 @@ import {
   PlacementCenterService,
   RaftClientService,
 } from "../../../src/gen/service_pb.js";
+import { rolesFor } from "../../../src/server/services/access/access-policy.js";
+import { NO_LOCAL_TOKEN } from "../../../src/server/services/access/access-tokens.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Identity } from "../../raft/transport/support/certificates.js";
 import { type Fuzzer, type FuzzInput, shown } from "./fuzzer.js";
@@ -26,7 +28,8 @@ export const METHODS: readonly DescMethod[] = file_service.services
   .flatMap((service) => service.methods);
 const PEER_METHODS: readonly DescMethod[] = PlacementCenterService.methods;
 export const CALL_MS = 1_500;
-const END_CHARACTERS = 500;
+/** Enough for the longest refusal, whose status comes before its details. */
+const END_CHARACTERS = 2_000;
 const FAILED_AT_THE_END = /"error":|grpc-status: ?[1-9]/;
 /** The voters that the fuzzer impersonates. */
 export const PRETENDED_PEERS: readonly bigint[] = [NODE_ID + 1n, NODE_ID + 2n];
@@ -154,6 +157,23 @@ export const certifiedClientFuzzer: Fuzzer = {
   sendInput: (random, target) => {
     const headers = { "raft-cluster-id": CLUSTER_ID, "raft-from": "2", "raft-incarnation": "one" };
     return send(target, anyCall(random, random.pick(PEER_METHODS), headers, grammarFrom(2n)), CLIENT);
+  },
+};
+
+const CLOSED_TO_GUESTS = METHODS.filter((method) =>
+  rolesFor(method).every((role) => role === "admin" || role === "peer"),
+);
+
+/** Callers of a node with `expose` but no tokens, whose invented tokens make it ask its members. */
+export const guestFuzzer: Fuzzer = {
+  name: "guests that pose as operators or peers",
+  source: "unauthorized",
+  sendInput: (random, target) => {
+    const invented = [NO_LOCAL_TOKEN, `pcl_${anyHeader(random)}`].map((token) => `Bearer ${token}`);
+    const authorization = random.pick([...invented, anyAuthorization(random, target)]);
+    const headers = { "raft-cluster-id": CLUSTER_ID, "raft-from": "2", "raft-incarnation": "one" };
+    const all = { ...headers, ...(authorization !== "" && { authorization }) };
+    return send(target, anyCall(random, random.pick(CLOSED_TO_GUESTS), all, grammarFrom(2n)));
   },
 };
 

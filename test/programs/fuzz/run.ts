@@ -1,11 +1,13 @@
-// Sends fuzzed inputs to three real nodes: a single-node cluster, one with mutual TLS, and one that waits for its peers. Checks
-// after each round that they are healthy, bounded in memory and unchanged by unauthorized callers.
+// Sends fuzzed inputs to four real nodes: a single-node cluster, one with mutual TLS, one that waits for its peers, and a database
+// with `expose` but no tokens. Checks after each round that they are healthy, bounded in memory and unchanged by
+// unauthorized callers.
 
 import { join } from "node:path";
 import { Random } from "../../../src/testing/time/random.js";
 import {
   certifiedClientFuzzer,
   clientFuzzer,
+  guestFuzzer,
   PRETENDED_PEERS,
   peerFuzzer,
   unauthenticatedFuzzer,
@@ -42,7 +44,7 @@ export interface FuzzReport {
 
 interface Inputs {
   readonly fuzzer: Fuzzer;
-  readonly at: "alone" | "secured" | "waiting";
+  readonly at: "alone" | "secured" | "waiting" | "exposing";
   /** Inputs per round, chosen to take about a second. */
   readonly count: number;
 }
@@ -57,6 +59,7 @@ const ROUND: readonly Inputs[] = [
   { fuzzer: unauthenticatedExchangeFuzzer, at: "alone", count: 60 },
   { fuzzer: clientExchangeFuzzer, at: "alone", count: 60 },
   { fuzzer: peerFuzzer, at: "waiting", count: 150 },
+  { fuzzer: guestFuzzer, at: "exposing", count: 80 },
   { fuzzer: tlsBytesFuzzer, at: "secured", count: 40 },
   { fuzzer: wrongCertificateFuzzer, at: "secured", count: 40 },
   { fuzzer: tlsClientFuzzer, at: "secured", count: 20 },
@@ -69,12 +72,13 @@ const ROUNDS_UNTIL_RESTART = 5;
 
 export async function fuzz({ seed, seconds, main, dir, log }: FuzzOptions): Promise<FuzzReport> {
   const random = new Random(seed);
-  const start = (name: Inputs["at"], more: Pick<TargetOptions, "pretendedPeers" | "authority">) =>
+  const start = (name: Inputs["at"], more: Pick<TargetOptions, "pretendedPeers" | "authority" | "exposes">) =>
     Target.start({ name, main, dir: join(dir, name), ...more });
   const targets = {
     alone: await start("alone", { pretendedPeers: [] }),
     secured: await start("secured", { pretendedPeers: [], authority: AUTHORITY }),
     waiting: await start("waiting", { pretendedPeers: PRETENDED_PEERS }),
+    exposing: await start("exposing", { pretendedPeers: PRETENDED_PEERS, exposes: true }),
   };
   const all = Object.values(targets);
   const inputs = new Map<string, number>();

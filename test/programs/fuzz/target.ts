@@ -23,6 +23,8 @@ export interface TargetOptions {
   readonly pretendedPeers: readonly bigint[];
   /** If set, callers authenticate with certificates of this CA, and peers have the node's own name. Otherwise they use tokens. */
   readonly authority?: Authority | undefined;
+  /** Runs a database with `expose` and without tokens instead of the store. */
+  readonly exposes?: boolean | undefined;
 }
 
 export const NODE_ID = 1n;
@@ -75,7 +77,7 @@ export class Target {
     writeFileSync(join(options.dir, "tokens.toml"), made.flatMap(tokenLines).join("\n"));
     const [admin = "", client = "", peer = ""] = made.map(({ token }) => token);
     this.tokens = { admin, client, peer };
-    writeFileSync(join(options.dir, "peer.token"), peer);
+    writeFileSync(join(options.dir, "peer.token"), peer, { mode: 0o600 });
   }
 
   static async start(options: TargetOptions): Promise<Target> {
@@ -113,7 +115,7 @@ export class Target {
     const client = this.#client();
     try {
       const { term, commit, membership } = await client.metrics(`127.0.0.1:${this.listenPort}`);
-      const { revision } = await client.range({ prefix: "" }, { limit: 1 });
+      const { revision } = this.#options.exposes ? {} : await client.range({ prefix: "" }, { limit: 1 });
       return JSON.stringify({
         term: `${term}`,
         commit: `${commit}`,
@@ -229,7 +231,8 @@ export class Target {
   }
 
   #accessFlags(): readonly string[] {
-    const { dir, authority } = this.#options;
+    const { dir, authority, exposes } = this.#options;
+    if (exposes) return [];
     if (authority === undefined) {
       return ["--tokens", join(dir, "tokens.toml"), "--peer-token-file", join(dir, "peer.token")];
     }
@@ -243,7 +246,8 @@ export class Target {
   }
 
   async #spawn(): Promise<void> {
-    const { main, pretendedPeers } = this.#options;
+    const { pretendedPeers, exposes } = this.#options;
+    const main = exposes ? join(this.main, "../../../test/programs/fuzz/exposing-node.mjs") : this.main;
     const address = `127.0.0.1:${this.listenPort}`;
     const peers = pretendedPeers.map((id, at) => `${id}=${this.peerAddresses[at]}`);
     const members = [`${NODE_ID}=${address}`, ...peers].join(",");

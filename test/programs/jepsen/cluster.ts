@@ -2,6 +2,7 @@
 
 import { join } from "node:path";
 import { PlacementClient } from "../../../src/client/store/client.js";
+import { readLocalToken } from "../../../src/server/security/local-token.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { buildShim } from "../../raft/storage/power-cut.js";
 import { freePorts } from "../../support/ports.js";
@@ -100,7 +101,7 @@ export class Cluster {
   }
 
   client(deadlineMs: number): PlacementClient {
-    return new PlacementClient({ endpoints: this.addresses, deadlineMs });
+    return new PlacementClient({ endpoints: this.addresses, deadlineMs, token: readLocalToken });
   }
 
   async close(): Promise<void> {

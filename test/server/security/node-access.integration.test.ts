@@ -149,7 +149,6 @@ test.each<[object, string]>([
 const WARNINGS = {
   isEncryptedOnly: /^TLS without a CA/,
   isOpen: /^callers without a token have full access/,
-  hasNamelessPeers: /^tokens without peer names/,
   isForeign: /^the peer token of this node is not among its own/,
 };
 
@@ -225,7 +224,6 @@ test("a node starts only with sound access options, and admits strangers only by
       const due = {
         isEncryptedOnly: !hasTokens && hasTls && !hasAuthority,
         isOpen: hasTokens && anonymous,
-        hasNamelessPeers: hasTokens && isMutual,
       };
       expect(warned, label).toEqual(Object.entries(due).flatMap(([name, isDue]) => (isDue ? name : [])));
       access.close();

@@ -43,13 +43,11 @@ async function accessFindings(address: string, ...flags: string[]): Promise<stri
 }
 
 test.for<[string, (files: Files) => Options, string?, string?]>([
-  ["expose with certificates", ({ tls }) => ({ tls }), "expose does not limit", "no tokens"],
-  ["expose on a trusted network", () => ({ insecurePeers: true }), "expose does not limit", "no tokens"],
   [
     "expose for anonymous callers",
     () => ({ access: { anonymous: true } }),
     "expose does not limit",
-    "no tokens",
+    "without a token",
   ],
   [
     "allowedOrigins alone",
@@ -57,18 +55,14 @@ test.for<[string, (files: Files) => Options, string?, string?]>([
     "allowedOrigins does not limit",
     "no tokens",
   ],
-  ["both options", () => PAGES, "allowedOrigins does not limit", "no tokens"],
+  ["allowedOrigins with expose", () => PAGES],
+  ["expose with peer names", ({ tls }) => ({ tls: { ...tls, peerNames: ["node"] } })],
+  ["expose on a trusted network", () => ({ insecurePeers: true })],
   [
     "optional tokens",
     ({ access }) => ({ access: { ...access, anonymous: true } }),
     "without a token",
     "without a token",
-  ],
-  [
-    "tokens without peer names",
-    ({ access, tls }) => ({ access, tls }),
-    "without peer names",
-    "may act as a node",
   ],
   [
     "tokens and peer names",
@@ -93,14 +87,32 @@ test("a node with many groups warns once, and so does doctor", async () => {
   const logger = new RecordingLogger();
   const host = await startHost(members[0], {
     clusterId: "shop",
-    insecurePeers: true,
+    access: { anonymous: true },
     machine: shop,
     expose,
     logger,
   });
   for (const id of [1, 2]) await host.createGroup({ id, members });
   expect(actionsIn(logger)).toEqual([expect.stringContaining("expose does not limit")]);
-  expect(await accessFindings(address)).toEqual([expect.stringContaining("no tokens")]);
+  expect(await accessFindings(address)).toEqual([expect.stringContaining("without a token")]);
+});
+
+test.for<[string, (files: Files) => Options]>([
+  ["expose", ({ tls }) => ({ tls })],
+  ["tokens", ({ tls, access }) => ({ tls, access, expose: undefined })],
+  ["separate files of the same CA", ({ tls }) => ({ tls: { ...tls, peer: tls } })],
+])("a node does not start if a client's certificate could bypass its limit: %s", async ([, optionsOf]) => {
+  await expect(startShop(optionsOf(securityFiles()))).rejects.toThrow(/could act as a node.*peerNames/);
+});
+
+test("a group with its own list does not open if a client's certificate could bypass it", async () => {
+  const members = await addressesFor(1);
+  const host = await startHost(members[0], {
+    tls: securityFiles().tls,
+    machine: shop,
+    group: () => ({ expose }),
+  });
+  await expect(host.createGroup({ id: 1, members })).rejects.toThrow(/could act as a node.*peerNames/);
 });
 
 test("a node warns of the unknown names in tls and serviceRoles, and refuses those in access", async () => {

@@ -75,7 +75,10 @@ beforeAll(async () => {
   const somebody = authority.issue("somebody");
   [plain, tls, mutual, alone] = await Promise.all([
     startNode("plain", { access }),
-    startNode("tls", { access, tls: { ...files, optionalClientCertificates: true } }).then((at) => ({
+    startNode("tls", {
+      access,
+      tls: { ...files, peerNames: ["node"], optionalClientCertificates: true },
+    }).then((at) => ({
       ...at,
       tls: { ca },
     })),

@@ -7,7 +7,9 @@ import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../../src/client/store/client.js";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Auth } from "../../../src/gen/etcd/rpc_pb.js";
+import { readLocalToken } from "../../../src/server/security/local-token.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { startShop } from "../../client/database/shop.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
@@ -60,6 +62,19 @@ test.runIf(hasBrowser)("a token grants the pages of its roles and lasts for the 
   expect(await pagesOf(other)).toEqual(["Cluster", "Keys", "Leases and locks"]);
   await other.getByRole("link", { name: "Leases and locks" }).click();
   await other.getByText("No client holds a lock.").waitFor();
+});
+
+test.runIf(hasBrowser)("the login form says where the local token is, which shows the state", async () => {
+  const { replica } = await startShop({ http: "127.0.0.1:0" });
+  const page = await open(`http://127.0.0.1:${replica.httpAddress?.port}/`);
+  await page.getByRole("row", { name: "Node 1" }).waitFor();
+  expect(await pagesOf(page)).toEqual(["Cluster"]);
+  await page.getByRole("button", { name: "Log in" }).click();
+  await page.getByText("~/.raft-node/local.token").waitFor();
+  await logIn(page, "something-else");
+  await page.getByText("That is not the local token").waitFor();
+  await logIn(page, readLocalToken() ?? "");
+  await page.getByRole("link", { name: "State" }).waitFor();
 });
 
 test.runIf(hasBrowser)("an etcd user can log in when authentication is enabled", async () => {
@@ -140,7 +155,12 @@ test.runIf(hasBrowser)("asks for a token when the client certificate grants no c
   const { cert, key, ca } = authority.issue("node");
   const { url } = await startConsoles(onTestFinished, {
     nodes: 1,
-    tls: { certFile: file("cert.pem", cert), keyFile: file("key.pem", key), caFile: file("ca.pem", ca) },
+    tls: {
+      certFile: file("cert.pem", cert),
+      keyFile: file("key.pem", key),
+      caFile: file("ca.pem", ca),
+      peerNames: ["node"],
+    },
     access: { tokensFile: file("tokens.toml", tokenLines(token).join("\n")) },
   });
   const mine = authority.issue("somebody");

@@ -243,6 +243,7 @@ test("paginates unhealthy groups and shows the members of a group", async () => 
   const rights = {
     tokenName: "",
     canLogIn: false,
+    hasLocalToken: false,
     seesCluster: true,
     seesKeys: false,
     seesState: false,

@@ -274,7 +274,7 @@ test("permissions follow the token's roles and limits and the console's mode", a
   expect(
     ["metrics", "client", "admin"].filter((role) => canLogIn([role])),
     "the roles that are offered a login",
-  ).toEqual(["metrics"]);
+  ).toEqual(["metrics", "client"]);
   document.documentElement.dataset["mode"] = "read-only";
   expect(offered(["admin"])).toEqual([
     "seesCluster",

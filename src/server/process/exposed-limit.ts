@@ -1,0 +1,67 @@
+// Makes `expose` a limit for a process without tokens: gives it a local token, and a way to ask the other members for theirs.
+
+import { AccessService } from "../../gen/service_pb.js";
+import { bearer } from "../../protocol/bearer.js";
+import type { ConnectDialer } from "../../protocol/connect-dialer.js";
+import type { Logger } from "../../raft/runtime/ports.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
+import { isSameAddress } from "../../util/same-address.js";
+import type { NodeAccess } from "../security/access.js";
+import { openLocalToken } from "../security/local-token.js";
+import type { NodeCertificates } from "../security/node-certificates.js";
+import { NO_LOCAL_TOKEN } from "../services/access/access-tokens.js";
+import { advertisedAddress } from "./addresses.js";
+import type { ListeningOptions } from "./host-options.js";
+import type { HostNetwork } from "./peers/host-network.js";
+
+interface LimitedProcess {
+  readonly options: ListeningOptions;
+  readonly logger: Logger;
+  readonly certificates: NodeCertificates | undefined;
+  readonly access: NodeAccess;
+  readonly network: HostNetwork;
+  readonly dialer: ConnectDialer;
+}
+
+/** A healthy member responds within this time. */
+const QUESTION_TIMEOUT_MS = 2_000;
+
+/**
+ * Call it before anything is exposed. Further calls have no effect.
+ * @throws TlsConfigInvalid if the certificates of clients would let them act as nodes
+ */
+export function limitToExposed({
+  options,
+  logger,
+  certificates,
+  access,
+  network,
+  dialer,
+}: LimitedProcess): void {
+  if (options.access?.anonymous === true) {
+    access.openAccess.check("expose");
+    return;
+  }
+  if (access.limitsCallers) return;
+  certificates?.requirePeerNames();
+  const { token, file } = openLocalToken(options.dataDir);
+  if (file === undefined) {
+    logger.warn(
+      { needsAction: true },
+      "the local token could not be saved in the home folder or the data folder, so operators cannot use this node: make one of " +
+        "them writable, and restart",
+    );
+  } else
+    logger.info({ file }, "callers get only what is exposed: operators and the console need the local token");
+  const own = advertisedAddress(options);
+  const question = { timeoutMs: QUESTION_TIMEOUT_MS, headers: { authorization: bearer(NO_LOCAL_TOKEN) } };
+  access.limitGuests({
+    localToken: token,
+    addresses: () =>
+      [...network.transport.members.values(), ...access.listedAddresses()].filter(
+        (address) => address !== "" && !isSameAddress(address, own),
+      ),
+    // A member that has just restarted must not wait for the backoff.
+    ask: (address) => callUnary(dialer.dialAnew(address), AccessService.method.whoAmI, {}, question),
+  });
+}

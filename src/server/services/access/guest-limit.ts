@@ -1,0 +1,108 @@
+// Limits the callers of a node that has `expose` but no tokens. A guest gets what is exposed, the metrics and the application's own
+// services. Everything else needs the local token of a member, or a node's certificate.
+
+import { bearer } from "../../../protocol/bearer.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import { ACCESS_ROLES, type AccessRole } from "./access-policy.js";
+import { hashToken, isLocalToken, NO_LOCAL_TOKEN } from "./access-tokens.js";
+import { type Caller, type Identity, tokenOf } from "./authenticator.js";
+import { MemberTokens, type MemberTokensOptions } from "./member-tokens.js";
+
+export interface GuestLimitOptions extends Omit<MemberTokensOptions, "ownHashes"> {
+  readonly localToken: string;
+  readonly peerToken: () => string | undefined;
+  /** Nodes recognize each other by their certificates. */
+  readonly hasMutualTls: boolean;
+}
+
+const GUEST: Identity = { name: "a caller without a token", roles: ["client", "metrics"] };
+const GUEST_OR_NODE: Identity = { ...GUEST, roles: [...GUEST.roles, "peer"] };
+const OPERATOR: Identity = { name: "the local token", tokenName: "local", roles: ACCESS_ROLES };
+const NODE: Identity = { name: "a node", roles: ACCESS_ROLES };
+
+const ADVICE_FOR_OPERATORS =
+  "it needs the node's local token, which is in ~/.raft-node/local.token of the node's user, or else in local.token in its data " +
+  "folder. Run the command as that user with a loopback address, or pass that file as --token-file";
+const ADVICE_FOR_NODES =
+  "only nodes may call it. A node of another machine or user must be among this node's addresses or members, or have a copy of " +
+  "its ~/.raft-node/local.token, or both need the same access.peerTokenFile";
+const ADVICE_FOR_CERTIFIED_NODES =
+  "only nodes may call it, and their certificates have a name of tls.peerNames";
+
+export class GuestLimit {
+  readonly #localHash: string;
+  readonly #members: MemberTokens;
+
+  constructor(private readonly options: GuestLimitOptions) {
+    this.#localHash = hashToken(options.localToken);
+    this.#members = new MemberTokens({ ...options, ownHashes: () => this.ownHashes });
+  }
+
+  /** The hashes of the tokens that this node holds. */
+  get ownHashes(): readonly string[] {
+    const peerToken = this.options.peerToken();
+    return peerToken === undefined ? [this.#localHash] : [this.#localHash, hashToken(peerToken)];
+  }
+
+  /** The token by which this node identifies itself to its peers, unless it has a peer token. */
+  get tokenForPeers(): string | undefined {
+    return this.options.hasMutualTls ? undefined : this.options.localToken;
+  }
+
+  /** Whether guests may act as nodes, because a member without a limit looks like a guest. */
+  get admitsGuestsAsNodes(): boolean {
+    return !this.options.hasMutualTls && this.#members.isAnyOpen;
+  }
+
+  identify(caller: Caller): Identity {
+    const token = tokenOf(caller);
+    if (token !== undefined && this.#isKnown(hashToken(token))) return OPERATOR;
+    if (!caller.isPeer) return this.admitsGuestsAsNodes ? GUEST_OR_NODE : GUEST;
+    // A call that a node forwards has that node's certificate, but its guest's header.
+    return token !== NO_LOCAL_TOKEN && lacksOwnHeader(caller) ? NODE : GUEST_OR_NODE;
+  }
+
+  /** Returns the header with which a call is forwarded, if it would otherwise get this node's permissions. */
+  forwardedAuthorization(caller: Caller): string | undefined {
+    const isGuest = !this.identify(caller).roles.includes("admin");
+    return isGuest && lacksOwnHeader(caller) ? bearer(NO_LOCAL_TOKEN) : undefined;
+  }
+
+  /** Whether an answer of a member could give one of `roles` to a caller that lacks them. */
+  mayBeMember(caller: Caller, roles: readonly AccessRole[]): boolean {
+    const token = tokenOf(caller);
+    if (token !== undefined && token !== NO_LOCAL_TOKEN) return true;
+    return roles.includes("peer") && !this.options.hasMutualTls;
+  }
+
+  /** Resolves as soon as the caller has one of `roles`, so that a silent member delays only the callers that are refused. */
+  askMembers(caller: Caller, roles: readonly AccessRole[]): Promise<void> {
+    const answers = this.#members.ask();
+    return new Promise((resolve) => {
+      const resolveIfAdmitted = (): void => {
+        if (this.identify(caller).roles.some((role) => roles.includes(role))) resolve();
+      };
+      void Promise.all(answers.map((answer) => answer.then(resolveIfAdmitted))).then(() => resolve());
+    });
+  }
+
+  /** @param name the method that a guest may not call */
+  refusal(name: string, roles: readonly AccessRole[]): ServiceError {
+    const forNodes = this.options.hasMutualTls ? ADVICE_FOR_CERTIFIED_NODES : ADVICE_FOR_NODES;
+    const advice = roles.includes("admin") ? ADVICE_FOR_OPERATORS : forNodes;
+    return new ServiceError("permissionDenied", `expose does not cover ${name}: ${advice}`);
+  }
+
+  close(): void {
+    this.#members.close();
+  }
+
+  #isKnown(hash: string): boolean {
+    return this.ownHashes.includes(hash) || this.#members.has(hash);
+  }
+}
+
+/** The command sends a local token unasked. Any other header may be meant for the application's own services. */
+function lacksOwnHeader(caller: Caller): boolean {
+  return caller.authorization === undefined || isLocalToken(tokenOf(caller));
+}

@@ -1,0 +1,153 @@
+// Where nodes keep their local token, and how nodes and commands with different tokens, or with none, work together.
+
+import { chmodSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { createClient } from "@connectrpc/connect";
+import { createGrpcTransport } from "@connectrpc/connect-node";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
+import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { forwardToLeader } from "../../../src/index.js";
+import { openLocalToken, readLocalToken } from "../../../src/server/security/local-token.js";
+import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { runInProcess } from "../../cli/recorded-output.js";
+import { expose, shop, startShop, startShopNode } from "../../client/database/shop.js";
+import { addressesFor, startCluster } from "../../support/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+
+const hasModes = process.platform !== "win32";
+
+function useHome(home = temporaryFolder()): string {
+  vi.stubEnv("HOME", home);
+  vi.stubEnv("USERPROFILE", home);
+  onTestFinished(() => void vi.unstubAllEnvs());
+  return home;
+}
+
+const transportTo = (address: string) => createGrpcTransport({ baseUrl: `http://${address}` });
+const scan = (address: string, ...flags: string[]) =>
+  runInProcess("table", "scan", "stock", "-e", address, "--deadline-ms", "60000", ...flags);
+
+test("the nodes and commands of a user share one token in the home folder", () => {
+  const folder = join(useHome(), ".raft-node");
+  expect(readLocalToken()).toBeUndefined();
+  const first = openLocalToken(temporaryFolder());
+  expect(first.file).toBe(join(folder, "local.token"));
+  expect(openLocalToken(temporaryFolder())).toEqual(first);
+  expect(readLocalToken()).toBe(first.token);
+  expect(readdirSync(folder)).toEqual(["local.token"]);
+});
+
+test.runIf(hasModes)("only its user can read the token, even after its rights were widened", () => {
+  useHome();
+  const { file = "" } = openLocalToken(temporaryFolder());
+  expect(statSync(file).mode & 0o777).toBe(0o600);
+  chmodSync(file, 0o664);
+  openLocalToken(temporaryFolder());
+  expect(statSync(file).mode & 0o777).toBe(0o600);
+});
+
+test.for<[string, (home: string) => void]>([
+  ["does not exist", (home) => useHome(join(home, "missing"))],
+  [
+    "has a file without a token",
+    (home) => {
+      mkdirSync(join(home, ".raft-node"));
+      writeFileSync(join(home, ".raft-node", "local.token"), "");
+    },
+  ],
+])("the token is kept in the data folder if the home folder %s", ([, spoil]) => {
+  spoil(useHome());
+  const dataDir = temporaryFolder();
+  const { token, file = "" } = openLocalToken(dataDir);
+  expect(file).toBe(join(dataDir, "local.token"));
+  expect(readFileSync(file, "utf8").trim()).toBe(token);
+  expect(openLocalToken(dataDir).token).toBe(token);
+});
+
+test("the command sends the token by itself, and tells another user where it is", async () => {
+  const file = join(useHome(), ".raft-node", "local.token");
+  const { address } = await startShop();
+  expect(await scan(address)).toMatchObject({ status: 0 });
+  useHome();
+  expect((await scan(address)).notes).toMatch(/~\/.raft-node\/local.token.*--token-file/);
+  expect(await scan(address, "--token-file", file)).toMatchObject({ status: 0 });
+});
+
+test("a node with tokens takes the command's local token for none", async () => {
+  useHome();
+  openLocalToken(temporaryFolder());
+  const tokensFile = join(temporaryFolder(), "tokens.toml");
+  writeFileSync(tokensFile, tokenLines(createToken("me", ["admin"])).join("\n"));
+  const closed = await startShop({ access: { tokensFile } });
+  expect((await scan(closed.address)).notes).toContain("requires an access token");
+  const open = await startShop({
+    access: { tokensFile, anonymous: true },
+    expose: { ...expose, authorize: () => true },
+  });
+  const called = await runInProcess("call", "drop", '"tea"', "-e", open.address, "--deadline-ms", "60000");
+  expect(called).toMatchObject({ status: 0 });
+});
+
+test("nodes of different users form a cluster, and accept each other's operators", async () => {
+  const members = await addressesFor(2);
+  useHome();
+  const first = await startShopNode(members[0], members);
+  useHome();
+  await startShopNode(members[1], members);
+  await first.commands.note("written");
+  expect(await scan(members[0].address)).toMatchObject({ status: 0 });
+  useHome();
+  openLocalToken(temporaryFolder());
+  expect((await scan(members[0].address)).notes).toContain("expose does not cover");
+});
+
+test("a member without a limit keeps the peers' RPCs open, but not the tables, until it has one too", async () => {
+  useHome();
+  const members = await addressesFor(2);
+  const limited = await startShopNode(members[0], members);
+  const unlimited = await startShopNode(members[1], members, { expose: undefined });
+  await limited.commands.note("written");
+  const openAccess = async () =>
+    (await createClient(RaftMetricsService, transportTo(members[0].address)).metrics({})).openAccess;
+  expect(await openAccess()).toContain("act as a node");
+  useHome();
+  expect((await scan(members[0].address)).notes).toContain("expose does not cover");
+  await unlimited.close();
+  await expect.poll(openAccess).toBeUndefined();
+});
+
+test("a guest's call to an own service stays a guest's at the leader, and keeps the guest's header", async () => {
+  useHome();
+  const { endpoints, replica } = await startCluster(2, {
+    machine: shop,
+    expose,
+    routes: (group) => (router) => {
+      const service = forwardToLeader(group, PlacementService, {
+        createTopic(_, context) {
+          context.responseHeader.set("x-roles", group.identify(context).roles.join());
+          context.responseHeader.set("x-header", context.requestHeader.get("authorization") ?? "");
+          return {};
+        },
+      });
+      router.service(PlacementService, service);
+    },
+  });
+  await replica.commands.note("written");
+  for (const address of endpoints) {
+    const seenWith = async (headers: Record<string, string>) => {
+      let seen = new Headers();
+      const onHeader = (received: Headers) => {
+        seen = received;
+      };
+      await createClient(PlacementService, transportTo(address)).createTopic({}, { headers, onHeader });
+      return { roles: seen.get("x-roles"), header: seen.get("x-header") };
+    };
+    const guest = await seenWith({});
+    expect(guest.roles).toBe("client,metrics");
+    expect(guest.header).not.toContain(readLocalToken());
+    const authorization = "Bearer of.the.application";
+    expect(await seenWith({ authorization })).toEqual({ roles: "client,metrics", header: authorization });
+    expect((await seenWith({ authorization: `Bearer ${readLocalToken()}` })).roles).toContain("admin");
+  }
+});
