@@ -12,7 +12,7 @@ import {
 import { describe, expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { translateErrors } from "../../../src/advanced.js";
-import { connectDatabase, ErrorDetail_Outcome, errorDetail } from "../../../src/client.js";
+import { clusterTransport, connectDatabase, ErrorDetail_Outcome, errorDetail } from "../../../src/client.js";
 import {
   commandOptions,
   defineDatabase,
@@ -20,7 +20,8 @@ import {
   type MachineGroup,
   table,
 } from "../../../src/index.js";
-import { errorOf, transportTo } from "../../support/calls.js";
+import { isKeyOfOneCall } from "../../../src/protocol/retry-safety.js";
+import { errorOf, serve, transportTo } from "../../support/calls.js";
 import { startCluster } from "../../support/nodes.js";
 import { Topics } from "./own-service.js";
 
@@ -128,6 +129,20 @@ test("a task that inherits the async context of an IDEMPOTENT call needs no key"
   await inherited;
   await client.touch({});
   expect(await queries.counts()).toEqual({ "after the call": 1, own: 1, "next in a queue": 1 });
+});
+
+test("a transport marks its key as short-lived only if the call's deadline is short", async () => {
+  const { address } = await serve((router) =>
+    router.rpc(Topics.method.touch, (_, { requestHeader }) => ({
+      value: requestHeader.get("idempotency-key") ?? "",
+    })),
+  );
+  const transport = clusterTransport({ endpoints: [address] });
+  onTestFinished(() => transport.close());
+  const keys = await Promise.all(
+    [60_000, 600_000, 0].map((timeoutMs) => createClient(Topics, transport).touch({}, { timeoutMs })),
+  );
+  expect(keys.map(({ value }) => isKeyOfOneCall(value))).toEqual([true, false, false]);
 });
 
 test("a retry whose result is gone has the outcome unknown for every kind of caller", async () => {
