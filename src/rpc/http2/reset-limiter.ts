@@ -14,13 +14,13 @@ export class ResetLimiter {
     this.#left = limits.streamResetBurst;
   }
 
-  /** Counts one frame, and returns whether it is within the limits. */
-  admit(): boolean {
+  /** Counts a frame, and returns whether it is within the limits. @param weight how many resets it is worth */
+  admit(weight = 1): boolean {
     const { streamResetBurst, streamResetsPerSecond } = this.limits;
     const nowMs = performance.now();
     const regained = ((nowMs - this.#lastMs) / 1_000) * streamResetsPerSecond;
     this.#lastMs = nowMs;
-    this.#left = Math.min(streamResetBurst, this.#left + regained) - 1;
+    this.#left = Math.min(streamResetBurst, this.#left + regained) - weight;
     return this.#left >= 0;
   }
 }

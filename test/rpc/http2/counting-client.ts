@@ -195,11 +195,11 @@ export class CountingClient {
       if (known !== -1) return integer(0x80, 7, FIRST_DYNAMIC + known);
       const named = this.#table.findIndex((field) => field[0] === name);
       const start =
-        named === -1 ? [integer(0x40, 6, 0), text(name)] : [integer(0x40, 6, FIRST_DYNAMIC + named)];
+        named === -1 ? [integer(0x40, 6, 0), hpackText(name)] : [integer(0x40, 6, FIRST_DYNAMIC + named)];
       this.#table.unshift([name, value]);
       while (this.#table.reduce((bytes, field) => bytes + field.join("").length + 32, 0) > TABLE_BYTES)
         this.#table.pop();
-      return Buffer.concat([...start, text(value)]);
+      return Buffer.concat([...start, hpackText(value)]);
     });
     return Buffer.concat(pieces);
   }
@@ -254,7 +254,7 @@ export class CountingClient {
   }
 }
 
-function text(value: string): Buffer {
+export function hpackText(value: string): Buffer {
   return Buffer.concat([integer(0, 7, value.length), Buffer.from(value, "latin1")]);
 }
 

@@ -136,7 +136,17 @@ export async function serverOf(
 /** Starts a server with `serverOf` and connects to it. */
 export async function rawClient(...server: Parameters<typeof serverOf>): Promise<RawClient> {
   const { port, close } = await serverOf(...server);
-  const socket = connect(port, "127.0.0.1");
+  const client = clientOn(connect(port, "127.0.0.1"));
+  return {
+    ...client,
+    close: async () => {
+      client.socket.destroy();
+      await close();
+    },
+  };
+}
+
+export function clientOn(socket: Socket): Omit<RawClient, "close"> {
   socket.on("error", () => undefined);
   const frames = new FrameSplitter();
   let hasEnded = false;
@@ -145,10 +155,12 @@ export async function rawClient(...server: Parameters<typeof serverOf>): Promise
     frames.push(piece);
     wake();
   });
-  socket.on("close", () => {
-    hasEnded = true;
-    wake();
-  });
+  for (const event of ["end", "close"]) {
+    socket.on(event, () => {
+      hasEnded = true;
+      wake();
+    });
+  }
   return {
     socket,
     send: (...sent) => void socket.write(Buffer.concat(sent)),
@@ -162,10 +174,6 @@ export async function rawClient(...server: Parameters<typeof serverOf>): Promise
           wake = resolve;
         });
       }
-    },
-    close: async () => {
-      socket.destroy();
-      await close();
     },
   };
 }

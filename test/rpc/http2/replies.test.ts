@@ -148,6 +148,40 @@ describe("the reset rate limit", () => {
   });
 });
 
+test("a connection yields a turn after 50 ms of reading", async () => {
+  vi.useFakeTimers({ toFake: ["performance"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const { receive, socket, stream } = await readyConnection();
+  await receive(post(1));
+  stream(1).receive({ data: () => vi.advanceTimersByTime(20), end: () => undefined });
+  const pauses = [1, 2, 3].map(() => socket.emit("data", body(1, 1)) && socket.isPaused());
+  await receive();
+  expect([...pauses, socket.isPaused()]).toEqual([false, false, true, false]);
+});
+
+test("no request is served after the socket was destroyed", async () => {
+  const { receive, socket, served, stream } = await readyConnection();
+  await receive(post(1));
+  stream(1).receive({ data: () => socket.destroy(), end: () => undefined });
+  await receive(Buffer.concat([body(1, 1), get(3)]));
+  expect([...served.keys()]).toEqual([1]);
+});
+
+test.each<[string, (inMemory: ReturnType<typeof newConnection>) => unknown]>([
+  ["a protocol violation", ({ receive }) => receive(FORBIDDEN)],
+  ["it was closed as idle", ({ connection }) => connection.closeIfIdle()],
+])("a client that reads nothing loses its socket two seconds after %s", async (_, end) => {
+  const inMemory = await readyConnection();
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  onTestFinished(() => void vi.useRealTimers());
+  inMemory.socket.isRead = false;
+  await end(inMemory);
+  vi.advanceTimersByTime(1_999);
+  expect(inMemory.socket.destroyed).toBe(false);
+  vi.advanceTimersByTime(1);
+  expect(inMemory.socket.destroyed).toBe(true);
+});
+
 describe("a closing connection", () => {
   test("sends one GOAWAY and ends after the last response", async () => {
     const { receive, connection, socket, stream } = await readyConnection();

@@ -278,17 +278,6 @@ test("only the last 1,000 reset streams are remembered", async () => {
   expect((await client.next(goaway))?.payload.readUInt32BE(4)).toBe(STREAM_CLOSED);
 });
 
-test("a client that does not read PING replies is disconnected", async () => {
-  client = await rawClient(echo);
-  client.socket.pause();
-  client.send(PREFACE, SETTINGS);
-  const pings = Buffer.concat(Array.from({ length: 1_000 }, () => frame(ping, 0, 0, Buffer.alloc(8))));
-  const { socket } = client;
-  while (!socket.destroyed) {
-    await new Promise((resolve) => socket.write(pings, resolve));
-  }
-});
-
 test("unknown frames, flags and settings are ignored", async () => {
   client = await rawClient(echo);
   client.send(PREFACE, setting(0x7777, 1), frame(0x10, 0xff, 0, [1, 2, 3]), frame(0x10, 0, 1, [4]));
