@@ -36,6 +36,7 @@ export const SEARCHES = {
     command: (seed) => `npm run test:jepsen -- --seed ${seed} --size ${seed % 4 < 2 ? 3 : 5} --minutes 1`,
   },
   fuzzer: { share: 1, count: 1, command: (seed) => `npm run fuzz -- --seed ${seed} --seconds 30` },
+  parsers: { share: 1, count: 1, command: (seed) => `npm run fuzz:parsers -- --seed ${seed} --seconds 10` },
   storms: {
     share: 1,
     count: 50,

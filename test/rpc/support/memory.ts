@@ -1,10 +1,10 @@
 // A memory budget for tests that build parts of a listener themselves.
 
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import { type ConnectionMemory, MemoryBudget } from "../../../src/rpc/memory/memory-budget.js";
-import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 
 export function budgetOf(maxBytes = Number.POSITIVE_INFINITY): MemoryBudget {
-  return new MemoryBudget({ maxBytes, minShareBytes: 0, logger: new RecordingLogger() });
+  return new MemoryBudget({ maxBytes, minShareBytes: 0, logger: SILENT });
 }
 
 export function connectionMemory(budget = budgetOf()): ConnectionMemory {
