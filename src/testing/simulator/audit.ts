@@ -24,12 +24,14 @@ import { type FailureKind, Finding } from "./failure.js";
 import { type Inspector, snapshotOf, unlessBuilding } from "./inspector.js";
 import { resultText, type Step, type Witness } from "./recording.js";
 import { difference, differences, type StateView, viewOf } from "./state-view.js";
+import { digestOf, type ViewHistory } from "./view-history.js";
 
 /** The twin's clock is off by up to two years, so that every comparison with a deadline can go the other way. */
 const MAX_SKEW_MS = 2 * 365 * 24 * 3_600_000;
 
 const NOT_DETERMINISTIC = "apply is not deterministic: two replicas applied the same commands and differ";
 const INCOMPLETE_SNAPSHOT = "the snapshot omits or changes part of the state";
+const STATE_NOT_KEPT = "the states differ. To see where, simulate a smaller state or fewer steps.";
 const LOCAL_FIELDS_HINT =
   "If a field is local to each node on purpose, exclude it with the `compare` option.";
 
@@ -39,6 +41,7 @@ export interface AuditParts<Subject> {
   readonly inspect: Inspector<Subject>;
   readonly invariant: ((subject: Subject) => unknown) | undefined;
   readonly random: Random;
+  readonly viewHistory: ViewHistory;
 }
 
 /** A replica's result and state after a step. */
@@ -215,13 +218,16 @@ export class Audit<Subject> {
   }
 
   #checkNodes({ results, views }: Step, expected: Outcome): void {
-    const outcomes = [
-      ...[...results].map(([result, witness]) => ({ ...expected, result, witness })),
-      ...[...views].map(([view, witness]) => ({ ...expected, view, witness })),
-    ];
-    for (const outcome of outcomes) {
-      const found = this.#compare(expected, outcome);
-      if (found.length > 0) throw nodeFinding(outcome.witness, found);
+    for (const [result, witness] of results) {
+      const found = this.#compare(expected, { ...expected, result });
+      if (found.length > 0) throw nodeFinding(witness, found);
+    }
+    const expectedDigest = digestOf(expected.view);
+    for (const [digest, witness] of views) {
+      if (digest === expectedDigest) continue;
+      if (witness.viewNumber === undefined) throw nodeFinding(witness, [STATE_NOT_KEPT]);
+      const found = differences(expected.view, this.parts.viewHistory.rebuild(witness.viewNumber));
+      if (found.length > 0) throw nodeFinding(witness, found);
     }
   }
 

@@ -213,6 +213,7 @@ export class Simulation<Subject> {
       previous: releases.previous,
       inspect: this.#inspect,
       invariant: settings.invariant,
+      viewHistory: this.#recording.viewHistory,
       random,
     });
     const history: string[] = [];

@@ -62,9 +62,13 @@ export function shortened(text: string): string {
 
 function valuesOf(view: StateView): Map<string, string> {
   const lines = view.split("\n").filter((line) => line !== "");
-  return new Map(
-    lines.map((line) => [line.slice(0, line.indexOf(SEPARATOR)), line.slice(line.indexOf(SEPARATOR) + 1)]),
-  );
+  return new Map(lines.map((line) => [pathOf(line), line.slice(line.indexOf(SEPARATOR) + 1)]));
+}
+
+/** Returns the whole line if it has no value. */
+export function pathOf(line: string): string {
+  const end = line.indexOf(SEPARATOR);
+  return end < 0 ? line : line.slice(0, end);
 }
 
 function linesOf(path: string, value: unknown, ancestors: Set<object>): string[] {
