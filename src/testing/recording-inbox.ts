@@ -27,7 +27,7 @@ export class RecordingInbox implements PeerInbox {
 
   step(messages: readonly Message[]): void {
     if (this.refusal !== undefined) throw this.refusal;
-    this.stepped.push(...messages);
+    for (const message of messages) this.stepped.push(message);
     this.batches.push(messages.length);
     this.#wake();
   }

@@ -69,13 +69,13 @@ export class RawTestNode {
       if (ready.snapshot !== undefined) storage.applySnapshot(ready.snapshot);
       storage.append(ready.entries);
       if (ready.hardState !== undefined) storage.setHardState(ready.hardState);
-      this.readStates.push(...ready.readStates);
+      pushAll(this.readStates, ready.readStates);
       const light = node.advanceAppend(ready);
       if (light.commitIndex !== undefined) storage.commitTo(light.commitIndex);
-      this.#outbox.push(...ready.messages, ...ready.persistedMessages, ...light.messages);
+      pushAll(this.#outbox, [...ready.messages, ...ready.persistedMessages, ...light.messages]);
       const entries = [...ready.committedEntries, ...light.committedEntries];
-      this.committed.push(...entries);
-      this.#unapplied.push(...entries);
+      pushAll(this.committed, entries);
+      pushAll(this.#unapplied, entries);
       if (this.autoApply) this.applyCommitted();
     }
   }
@@ -102,4 +102,9 @@ export class RawTestNode {
     this.#outbox = this.#outbox.filter((message) => !taken.has(message));
     return [...taken];
   }
+}
+
+/** `push(...items)` overflows the stack at about 100,000 items. */
+function pushAll<T>(target: T[], items: readonly T[]): void {
+  for (const item of items) target.push(item);
 }
