@@ -9,8 +9,9 @@ import {
   EntryType,
   type Snapshot,
 } from "../../gen/eraftpb_pb.js";
-import { decodeConfChange, leavesJoint } from "./confchange/conf-change.js";
+import { decodeConfChange, leavesJoint, toConfChange } from "./confchange/conf-change.js";
 import { InvariantViolation } from "./errors.js";
+import { Fifo } from "./fifo.js";
 import { entriesSize, snapshotPosition } from "./messages.js";
 import { applyConfChange } from "./raft/membership/membership.js";
 import { OvertakenChanges } from "./raft/membership/overtaken-changes.js";
@@ -27,7 +28,7 @@ interface Batch {
 export class ApplyQueue {
   readonly #raft: RaftState;
   /** The batches that count against the apply budget, oldest first. Stays empty if there is no limit. */
-  readonly #applying: Batch[] = [];
+  readonly #applying = new Fifo<Batch>();
   #applyingBytes = 0;
   /** The number of membership changes that were handed out, and not passed to `applyConfChange`. */
   #openChanges = 0;
@@ -75,12 +76,13 @@ export class ApplyQueue {
   }
 
   /** Returns the next entries to apply, within the budget. Entries handed out but not yet applied count against it. */
-  handOut(): readonly Entry[] {
+  handOut(upTo?: LogIndex): readonly Entry[] {
     if (!this.canHandOut()) return [];
     const { log, role, settings } = this.#raft;
     const entries = log.nextEntriesSince(
       log.handedOut,
       settings.maxCommittedSizePerReady - this.#applyingBytes,
+      upTo,
     );
     const last = entries.at(-1);
     if (last === undefined) return [];
@@ -118,7 +120,8 @@ export class ApplyQueue {
     const index = role.pendingConfIndex;
     const [entry] = log.slice(index, index + 1n, 0, { canAsync: false, purpose: "confChangeScan" });
     if (entry === undefined || entry.entryType === EntryType.EntryNormal) return;
-    if (!equals(ConfChangeV2Schema, change, decodeConfChange(entry.entryType, entry.data))) return;
+    const proposed = toConfChange(decodeConfChange(entry.entryType, entry.data));
+    if (!equals(ConfChangeV2Schema, change, proposed)) return;
     throw new InvariantViolation(
       `the membership change at ${index} is not committed: apply it when it arrives in committedEntries`,
     );
@@ -134,9 +137,9 @@ export class ApplyQueue {
     }
     applied(this.#raft, index);
     if (this.#overtaken !== undefined && index >= log.restored) this.#overtaken = undefined;
-    for (let first = this.#applying[0]; first && first.lastIndex <= index; first = this.#applying[0]) {
+    for (let first = this.#applying.at(0); first && first.lastIndex <= index; first = this.#applying.at(0)) {
       this.#applyingBytes -= first.bytes;
-      this.#applying.shift();
+      this.#applying.dropFirst(1);
     }
   }
 

@@ -63,6 +63,19 @@ export class ReadyRecords {
     );
   }
 
+  /** @throws InvariantViolation if the storage knows that a Ready up to this number is not durable. */
+  requireSynced(number: number, lastNumber: number): void {
+    const unsynced = this.#log.storage.unsyncedReady?.();
+    if (unsynced === undefined) return;
+    // A write without a number cannot be from a later Ready than the last.
+    const oldest = Math.min(unsynced, lastNumber);
+    if (oldest > number) return;
+    throw new InvariantViolation(
+      `the write of Ready ${oldest} is not durable yet, so a crash could lose what this node acknowledges: ` +
+        "await log.append(ready) before you send persistedMessages, and before you call advance or onPersistReady",
+    );
+  }
+
   /** Returns the first Ready that the storage does not serve, if any. */
   #releaseUpTo(number: number): ReadyRecord | undefined {
     if (number <= this.#stored) return undefined;

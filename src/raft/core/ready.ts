@@ -57,7 +57,10 @@ export interface Ready {
   readonly mustSync: boolean;
 }
 
-/** The work that `advance` returns, which became possible because a Ready is now durable. */
+/**
+ * The work that `advance` returns, which became possible because a Ready is now durable. Reading `committedEntries` or `messages`
+ * takes them. What you do not read comes with the next Ready.
+ */
 export interface LightReady {
   /** Present if the commit index moved. It need not be persisted: the next Ready with entries includes it in its hard state. */
   readonly commitIndex: LogIndex | undefined;

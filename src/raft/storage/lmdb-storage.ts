@@ -106,7 +106,8 @@ export class LmdbStorage implements DurableLog {
 
   /**
    * Writes a Ready's snapshot, entries and hard state in one transaction. `storage` serves them at once, and the promise resolves
-   * when they are durable. The caller may reuse the Ready's arrays and its snapshot.
+   * when they are durable. Until then, `advance` and `onPersistReady` throw for a Ready with `mustSync`. The caller may reuse the
+   * Ready's arrays and its snapshot.
    * @throws InvariantViolation or TypeError for a write that does not continue the log. Nothing is written, and the log refuses all
    *   later writes, which would build on this one.
    */

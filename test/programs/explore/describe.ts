@@ -6,7 +6,8 @@ export function textOf(bytes: Uint8Array): string {
   return String.fromCharCode(...bytes);
 }
 
-export function describeEntry({ term, entryType, data }: Entry): string {
+export function describeEntry({ term, entryType, data, context }: Entry): string {
+  if (context.length > 0) return `t${term} '${textOf(data)}' token=${Buffer.from(context).toString("hex")}`;
   if (entryType !== EntryType.EntryNormal) return `t${term} change(${data.join(" ")})`;
   return data.length === 0 ? `t${term}` : `t${term} '${textOf(data)}'`;
 }

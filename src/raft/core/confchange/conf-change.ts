@@ -33,11 +33,30 @@ export function isV2(change: ConfChange | ConfChangeV2): change is ConfChangeV2 
 /** Converts a change to `ConfChangeV2`, which can express every `ConfChange`. A V2 change is returned unchanged. */
 export function asV2(change: ConfChange | ConfChangeV2): ConfChangeV2 {
   if (isV2(change)) return change;
-  return create(ConfChangeV2Schema, {
+  const converted = create(ConfChangeV2Schema, {
     transition: ConfChangeTransition.Auto,
     changes: [{ type: change.changeType, nodeId: change.nodeId }],
     context: change.context,
   });
+  return withChangeTypes(converted);
+}
+
+/** It is not enumerable, so a copy of a step with another `type` does not contradict itself. */
+const CHANGE_TYPE: PropertyDescriptor & ThisType<ConfChangeSingle> = {
+  configurable: true,
+  enumerable: false,
+  get() {
+    return this.type;
+  },
+  set(type: ConfChangeType) {
+    this.type = type;
+  },
+};
+
+/** Makes raft-rs's `changeType` another name for the `type` of each step. */
+function withChangeTypes(change: ConfChangeV2): ConfChangeV2 {
+  for (const single of change.changes) Object.defineProperty(single, "changeType", CHANGE_TYPE);
+  return change;
 }
 
 /**
@@ -124,17 +143,17 @@ export function confChangeProposal(change: ConfChange | ConfChangeV2): Message {
 }
 
 /**
- * Decodes the membership change in a log entry. The result shares no memory with `data`.
+ * Decodes the membership change in a log entry. Each of its `changes` has a `nodeId`, and a `type` that is also called `changeType`.
+ * The change that leaves a joint membership has no `changes`, and its entry no data. The result shares no memory with `data`.
  * @throws ConfChangeError when the entry is not a membership change, or its data is invalid.
  */
 export function decodeConfChange(entryType: EntryType, data: Uint8Array): ConfChangeV2 {
   const change = asV2(parse(entryType, data));
   requireKnown(change);
-  // Older versions and raft-rs do not know this field, and every node must apply the same change.
-  for (const single of change.changes) delete single.changeType;
   // The decoder returns views into its input.
   change.context = new Uint8Array(change.context);
-  return change;
+  // This also discards an encoded `changeType`. Older versions and raft-rs do not know it, and every node must apply the same change.
+  return withChangeTypes(change);
 }
 
 function parse(entryType: EntryType, data: Uint8Array): ConfChange | ConfChangeV2 {

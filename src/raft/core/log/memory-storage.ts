@@ -2,13 +2,14 @@
 
 import type { ConfState, Entry, HardState, Snapshot } from "../../../gen/eraftpb_pb.js";
 import { invariant, StorageError } from "../errors.js";
+import { Fifo } from "../fifo.js";
 import { toConfState, toHardState, toOwnEntries, toSnapshot } from "../input/records.js";
 import { toBigInt, toBytes, toUint64 } from "../input/values.js";
 import {
   copyBytes,
   copyConfState,
   copySnapshot,
-  limitSize,
+  endOfFit,
   newConfState,
   newHardState,
   newSnapshot,
@@ -39,7 +40,7 @@ export class MemoryStorage implements Storage {
   // These two follow the boundary and the entries. They are read often, and each sum of bigints allocates.
   #firstIndex: LogIndex = 1n;
   #lastIndex: LogIndex = 0n;
-  #entries: Entry[] = [];
+  #entries = new Fifo<Entry>();
   #applied: LogIndex | undefined;
   /** The last entry that the core has read to have it applied, or 0. It is committed, even if the hard state lags. */
   #handedOut: LogIndex = 0n;
@@ -74,11 +75,9 @@ export class MemoryStorage implements Storage {
       throw new StorageError("logTemporarilyUnavailable");
     }
     if (low >= high) return [];
-    const range = this.#entries.slice(
-      this.#position(toBigInt("low", low)),
-      this.#position(toBigInt("high", high)),
-    );
-    const entries = limitSize(range, maxBytes);
+    const start = this.#position(toBigInt("low", low));
+    const end = endOfFit(this.#entries, start, this.#position(toBigInt("high", high)), maxBytes);
+    const entries = this.#entries.slice(start, end);
     if (context?.purpose === "ready") {
       if (context.applied === maxOf(this.#handedOut, this.#boundary.index))
         this.#settled = this.#stateAt(context.applied);
@@ -91,7 +90,7 @@ export class MemoryStorage implements Storage {
     const index = toBigInt("index", at);
     if (index === this.#boundary.index) return this.#boundary.term;
     if (index < this.#boundary.index) throw new StorageError("compacted");
-    const entry = this.#entries[this.#position(index)];
+    const entry = this.#entries.at(this.#position(index));
     if (entry === undefined) throw new StorageError("unavailable");
     return entry.term;
   }
@@ -187,7 +186,7 @@ export class MemoryStorage implements Storage {
     requireAppendable(this, own, this.#handedOut);
     const [first] = own;
     if (first !== undefined && first.index <= this.lastIndex())
-      this.#entries.length = this.#position(first.index);
+      this.#entries.truncate(this.#position(first.index));
     for (const entry of own) {
       this.#entries.push(entry);
       this.#lastIndex = entry.index;
@@ -204,7 +203,7 @@ export class MemoryStorage implements Storage {
     if (index < maxOf(this.#boundary.index, this.#handedOut)) throw new StorageError("snapshotOutOfDate");
     if (this.#applied !== undefined) this.#applied = index;
     this.#beginAfter(index, term);
-    this.#entries = [];
+    this.#entries = new Fifo();
     this.#lastIndex = index;
     this.#installed = own;
     this.#settled = undefined;
@@ -235,7 +234,7 @@ export class MemoryStorage implements Storage {
         `cannot compact up to ${index}: that drops the entry itself, and only entries up to ${committed} are committed`,
     );
     this.#installed = undefined;
-    this.#entries = this.#entries.slice(this.#position(index + 1n));
+    this.#entries.dropFirst(this.#position(index + 1n));
     this.#beginAfter(index, term);
   }
 

@@ -231,10 +231,10 @@ export class RaftLog {
     return upperBound > since && upperBound >= this.firstIndex();
   }
 
-  /** Entries after `since` that may be applied, as many as fit into `maxBytes` but at least one. */
-  nextEntriesSince(since: LogIndex, maxBytes: number): readonly Entry[] {
+  /** Entries after `since` and up to `last` that may be applied, as many as fit into `maxBytes` but at least one. */
+  nextEntriesSince(since: LogIndex, maxBytes: number, last: LogIndex = this.committed): readonly Entry[] {
     const low = maxOf(since + 1n, this.firstIndex());
-    const high = this.appliedIndexUpperBound() + 1n;
+    const high = minOf(this.appliedIndexUpperBound(), last) + 1n;
     return this.slice(low, high, maxBytes, { canAsync: false, purpose: "ready", applied: this.applied });
   }
 
@@ -252,11 +252,11 @@ export class RaftLog {
     if (low < this.firstIndex()) throw new StorageError("compacted");
     if (high > this.lastIndex() + 1n) throw new StorageError("unavailable");
     const { offset } = this.unstable;
-    if (low >= offset) return limitSize(this.unstable.slice(low, high), maxBytes);
+    if (low >= offset) return this.unstable.slice(low, high, maxBytes);
     const storedEnd = minOf(high, offset);
     const stored = limitSize(this.storage.entries(low, storedEnd, maxBytes, context), maxBytes);
     if (high <= offset || BigInt(stored.length) < storedEnd - low) return stored;
-    return limitSize([...stored, ...this.unstable.slice(offset, high)], maxBytes);
+    return limitSize([...stored, ...this.unstable.slice(offset, high, maxBytes)], maxBytes);
   }
 
   /** Whether `[low, high)` holds a membership change. */

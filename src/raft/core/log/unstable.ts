@@ -3,8 +3,8 @@
 
 import type { Entry, Snapshot } from "../../../gen/eraftpb_pb.js";
 import { InvariantViolation, invariant } from "../errors.js";
-import { snapshotPosition } from "../messages.js";
-import type { LogIndex, Term } from "../types.js";
+import { endOfFit, snapshotPosition } from "../messages.js";
+import { type LogIndex, NO_LIMIT, type Term } from "../types.js";
 
 export class Unstable {
   /** A snapshot waiting to be installed before `entries`. */
@@ -87,13 +87,14 @@ export class Unstable {
     }
   }
 
-  /** Returns a copy of the entries of `[low, high)`, all of which must be unstable. */
-  slice(low: LogIndex, high: LogIndex): Entry[] {
+  /** Returns a copy of the entries of `[low, high)`, all of which must be unstable: as many as fit, but at least one. */
+  slice(low: LogIndex, high: LogIndex, maxBytes: number = NO_LIMIT): Entry[] {
     const end = this.offset + BigInt(this.entries.length);
     if (low > high || low < this.offset || high > end) {
       throw new InvariantViolation(`unstable slice [${low}, ${high}) outside of [${this.offset}, ${end})`);
     }
-    return this.entries.slice(Number(low - this.offset), Number(high - this.offset));
+    const start = Number(low - this.offset);
+    return this.entries.slice(start, endOfFit(this.entries, start, Number(high - this.offset), maxBytes));
   }
 
   #push(entries: readonly Entry[]): void {

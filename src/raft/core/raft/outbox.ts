@@ -30,6 +30,10 @@ export class Outbox {
     return this.#immediate.length === 0 && this.#persisted.length === 0;
   }
 
+  get hasImmediate(): boolean {
+    return this.#immediate.length > 0;
+  }
+
   /** Returns the last append to this peer that is still in the outbox. `batchAppend` adds entries to it. */
   openAppend(to: NodeId): OpenAppend | undefined {
     return this.#openAppends.get(to);

@@ -75,6 +75,7 @@ export function becomeLeader(raft: RaftState): LeaderRole {
     ticks: 0,
     // Entries from earlier terms may hold a membership change, so no new change is accepted until they are all applied.
     pendingConfIndex: lastIndex,
+    leaveAttempts: 0,
     transferTarget: undefined,
     leaseForfeited: false,
     uncommitted: new UncommittedBudget(raft.settings.maxUncommittedSize, lastIndex),

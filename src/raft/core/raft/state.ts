@@ -56,6 +56,8 @@ export interface LeaderRole {
   ticks: number;
   /** No membership change is accepted until everything up to here is applied (thesis §4.1). */
   pendingConfIndex: LogIndex;
+  /** How many entries this leader has appended to leave the current joint configuration. */
+  leaveAttempts: number;
   /** The target of the leadership transfer (thesis §3.10). While it is set, proposals are rejected. */
   transferTarget: NodeId | undefined;
   /**
@@ -80,7 +82,7 @@ export interface RaftState {
   readonly tracker: ProgressTracker;
   readonly outbox: Outbox;
   /** Confirmed reads of this node's own clients, waiting for the next Ready. */
-  readStates: ReadState[];
+  readonly readStates: (ReadState & { readonly requestToken: Uint8Array })[];
   term: Term;
   /** The node that this one voted for in `term`; NO_NODE if it has not. */
   vote: NodeId;

@@ -25,6 +25,7 @@ export class GroupWriter implements StoredLog {
   #lazyHardState: HardState | undefined;
   /** The promise of the change that was queued last. */
   #tail = NOTHING_WRITTEN;
+  #unsyncedReady: number | undefined;
 
   constructor(
     private readonly writer: SharedWriter,
@@ -45,6 +46,11 @@ export class GroupWriter implements StoredLog {
     return this.#hardState;
   }
 
+  /** The oldest `readyNumber` of the changes that are not on disk. It remains if their write fails. */
+  get unsyncedReady(): number | undefined {
+    return this.#unsyncedReady;
+  }
+
   /** Resolves when the change and all before it are on disk. */
   enqueue(change: LogChange): Promise<void> {
     if (this.writer.failure !== undefined) return Promise.reject(this.writer.failure);
@@ -52,6 +58,7 @@ export class GroupWriter implements StoredLog {
     this.#lazyHardState = undefined;
     const full =
       lazy === undefined || change.hardState !== undefined ? change : { ...change, hardState: lazy };
+    this.#unsyncedReady ??= change.readyNumber;
     this.#tail = this.writer.enqueue(this, full);
     return this.#tail;
   }
@@ -76,6 +83,7 @@ export class GroupWriter implements StoredLog {
   written({ extent, hardState }: GroupChange, waiting: readonly LogChange[]): void {
     this.#extent = extent;
     this.#hardState = hardState;
+    this.#unsyncedReady = waiting.find(({ readyNumber }) => readyNumber !== undefined)?.readyNumber;
     let durable = extent.last;
     for (const { reset, entries } of waiting) {
       if (reset !== undefined) return;

@@ -68,7 +68,7 @@ class KeepingNode extends RawNode {
 
 test("values returned during a storm are never mutated later", () => {
   const keepsakes = new Keepsakes();
-  for (const seed of [1, 2, 3, 4]) {
+  for (const seed of [9, 10, 11, 12]) {
     const storm = new Storm({
       seed,
       events: 1_500,

@@ -4,9 +4,11 @@ import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
+  type ConfChange,
   ConfChangeSchema,
   ConfChangeTransition,
   ConfChangeType,
+  type ConfChangeV2,
   ConfChangeV2Schema,
   ConfStateSchema,
   EntryType,
@@ -216,3 +218,32 @@ function refusalOf(input: () => unknown): ConfChangeError {
   }
   throw new Error("expected an error");
 }
+
+describe("changeType of a decoded step", () => {
+  const { AddNode, RemoveNode } = ConfChangeType;
+  const removal = create(ConfChangeSchema, { changeType: RemoveNode, nodeId: 4n });
+
+  function roundTrip(change: ConfChange | ConfChangeV2): ConfChangeV2 {
+    const { entryType, data } = encodeConfChange(change);
+    return decodeConfChange(entryType, data);
+  }
+
+  test("is its type, in both formats", () => {
+    for (const { changes } of [roundTrip(removal), roundTrip(asV2(removal)), asV2(removal)]) {
+      expect(changes.map(({ changeType, type }) => [changeType, type])).toEqual([[RemoveNode, RemoveNode]]);
+    }
+  });
+
+  test("does not override a type that is set later", () => {
+    const decoded = roundTrip(removal);
+    const copy = { ...decoded, changes: decoded.changes.map((step) => ({ ...step, type: AddNode })) };
+    for (const step of decoded.changes) step.type = AddNode;
+    for (const change of [copy, decoded]) expect(roundTrip(change).changes[0]?.type).toBe(AddNode);
+  });
+
+  test("can be set", () => {
+    const decoded = roundTrip(removal);
+    for (const step of decoded.changes) step.changeType = AddNode;
+    expect(roundTrip(decoded).changes[0]?.type).toBe(AddNode);
+  });
+});

@@ -16,7 +16,7 @@ test.each(seeds(8))(
       return { nodeId, dir, log };
     };
     const diskOf = ({ log }: { log: LmdbStorage }): Disk => ({
-      storage: log.storage,
+      storage: { ...log.storage, unsyncedReady: () => undefined },
       store(ready) {
         // The loop reuses its memory while the write is under way.
         const given = { ...ready, entries: [...ready.entries], snapshot: structuredClone(ready.snapshot) };

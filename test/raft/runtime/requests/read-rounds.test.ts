@@ -39,7 +39,7 @@ function readsOf(id = 1n, maxPending = 2) {
     committedIndex: () => 5n,
   });
   const { node } = new TestNode(id, { voters: [id] });
-  const readIndex = vi.spyOn(node, "readIndex").mockReturnValue({ accepted: true });
+  const readIndex = vi.spyOn(node, "readIndexWithoutToken").mockReturnValue({ accepted: true });
   const rounds = () => readIndex.mock.calls.map(([requestCtx]) => requestCtx);
   const outcomes: unknown[] = [];
   return {

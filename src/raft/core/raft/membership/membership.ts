@@ -51,6 +51,7 @@ function postConfChange(raft: RaftState): ConfState {
   emitTrace(raft, { type: "confChanged", confState: raft.tracker.toConfState() });
   const { role } = raft;
   if (role.kind !== "leader") return confState;
+  role.leaveAttempts = 0;
   if (!raft.promotable && raft.settings.stepDownOnRemoval) {
     // A removed or demoted leader has no vote, and must not keep the others from electing a new leader.
     becomeFollower(raft, raft.term, NO_NODE);

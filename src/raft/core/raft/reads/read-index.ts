@@ -2,7 +2,7 @@
 // the leader after the read began, and responds. The requester serves the read once it has applied that index.
 
 import { type Message, MessageType } from "../../../../gen/eraftpb_pb.js";
-import { newMessage, newNormalEntry } from "../../messages.js";
+import { NO_BYTES, newMessage, newNormalEntry } from "../../messages.js";
 import { ACCEPTED, dropped, type LogIndex, NO_NODE, type StepOutcome } from "../../types.js";
 import { send } from "../outbox.js";
 import { broadcastHeartbeat } from "../replication/replication.js";
@@ -15,12 +15,19 @@ import {
 } from "../state.js";
 import { decodeToken, type ReadRequest } from "./read-queue.js";
 
+/** Returns the input for a read of this node. The bytes are not copied. */
+export function readIndexRequest(context: Uint8Array, requestToken: Uint8Array = NO_BYTES): Message {
+  const message = newMessage(MessageType.MsgReadIndex, NO_NODE);
+  message.entries = [Object.freeze(newNormalEntry(0n, 0n, context, requestToken))];
+  return message;
+}
+
 /** Handles a read on the leader, from a local client or from a follower. */
 export function handleReadIndex(raft: RaftState, leader: LeaderRole, message: Message): StepOutcome {
   const asked = message.entries[0];
   if (asked === undefined) return ignore(raft, message);
   if (leader.reads.size >= raft.settings.maxPendingReads) return dropped("readLimit");
-  const request: ReadRequest = { from: message.from, context: asked.data };
+  const request: ReadRequest = { requestToken: asked.context, from: message.from, context: asked.data };
   if (!hasCommittedInTerm(raft)) {
     // Until then, the commit index may lag behind writes that an earlier leader acknowledged. raft-rs drops these reads.
     leader.reads.addEarly(request);
@@ -87,14 +94,14 @@ export function releaseConfirmedReads(raft: RaftState, leader: LeaderRole): void
 
 function respond(raft: RaftState, request: ReadRequest, index: LogIndex): void {
   if (request.from === NO_NODE || request.from === raft.id) {
-    raft.readStates.push({ index, requestCtx: request.context });
+    raft.readStates.push({ index, requestCtx: request.context, requestToken: request.requestToken });
     return;
   }
   send(
     raft,
     newMessage(MessageType.MsgReadIndexResp, request.from, {
       index,
-      entries: [Object.freeze(newNormalEntry(0n, 0n, request.context))],
+      entries: [Object.freeze(newNormalEntry(0n, 0n, request.context, request.requestToken))],
     }),
   );
 }
@@ -119,7 +126,7 @@ export function forwardReadIndex(raft: RaftState, follower: FollowerRole, messag
 export function handleReadIndexResponse(raft: RaftState, message: Message): StepOutcome {
   const asked = message.entries[0];
   if (asked === undefined || message.entries.length !== 1) return ignore(raft, message);
-  raft.readStates.push({ index: message.index, requestCtx: asked.data });
+  raft.readStates.push({ index: message.index, requestCtx: asked.data, requestToken: asked.context });
   // The leader responds only after committing in its own term, so a local entry with that index and term is committed.
   if (raft.log.maybeCommit(message.index, message.term)) {
     emitTrace(raft, { type: "committed", index: message.index });

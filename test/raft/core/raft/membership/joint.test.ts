@@ -5,6 +5,7 @@ import {
   ConfChangeTransition,
   type ConfChangeV2,
   type ConfigInput,
+  type Entry,
   EntryType,
   MessageType,
   newMessage,
@@ -251,5 +252,37 @@ describe("a proposed change", () => {
     leader.settle();
     leader.proposeConfChange(change("v3"));
     expect(lastEntry(leader)).toEqual({ entryType: EntryType.EntryConfChangeV2, empty: false });
+  });
+});
+
+describe("a loop whose joint membership is left automatically", () => {
+  /** Runs a sole voter's loop through a joint change, and passes it the entries that have no data. */
+  function runJointChange(onEmptyChange: (leader: TestNode, entry: Entry) => void): TestNode {
+    const leader = new TestNode(1n, { voters: [1n], autoApply: false }).forceLeader();
+    leader.settle();
+    leader.applyCommitted();
+    leader.proposeConfChange(change("l2 l3"));
+    for (let round = 0; round < 10; round += 1) {
+      leader.committed.length = 0;
+      leader.settle();
+      for (const entry of leader.committed) {
+        if (entry.data.length > 0) leader.applyConfChange(entry);
+        else onEmptyChange(leader, entry);
+      }
+      leader.node.advanceApply();
+    }
+    return leader;
+  }
+
+  test("is stopped if it skips entries without data, instead of appending without end", () => {
+    expect(() => runJointChange(() => {})).toThrow(/leaves the joint membership.*test entryType/);
+  });
+
+  test("may report an entry as applied just before it applies the change", () => {
+    const leader = runJointChange((node, entry) => {
+      node.node.advanceApply();
+      if (membershipOf(node).includes("&&")) node.applyConfChange(entry);
+    });
+    expect(membershipOf(leader)).toBe("1 | 2 3");
   });
 });

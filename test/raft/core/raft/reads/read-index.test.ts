@@ -73,11 +73,11 @@ describe("a read", () => {
     network.heal();
     network.propose(1, "later");
     read(network, at, "b");
-    // Each read has the commit index from when it was requested.
+    // Each read has the commit index from when it was requested. A follower cannot tell that the first "b" is still wanted.
     expect(readStatesAt(network, at)).toEqual([
       { context: "a", index: 11n },
       { context: "a", index: 11n },
-      { context: "b", index: 11n },
+      { context: "b", index: at === 1 ? 11n : 12n },
       { context: "b", index: 12n },
     ]);
     expect(waitingAt(network.node(1))).toBe(0);

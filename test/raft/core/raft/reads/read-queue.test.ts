@@ -10,7 +10,7 @@ const VOTERS = new JointConfig(new MajorityConfig([1n, 2n, 3n]));
 function queueOf(reads: number): ReadQueue {
   const queue = new ReadQueue();
   for (let nth = 1; nth <= reads; nth += 1)
-    queue.add({ from: 0n, context: new Uint8Array([nth]) }, BigInt(nth));
+    queue.add({ from: 0n, context: new Uint8Array([nth]), requestToken: new Uint8Array() }, BigInt(nth));
   return queue;
 }
 
@@ -30,7 +30,7 @@ describe("read confirmation", () => {
     queue.recordAck(2n, 2n);
     queue.recordAck(2n, 99n);
     expect(confirmed(queue)).toEqual([1n]);
-    queue.add({ from: 0n, context: new Uint8Array([2]) }, 2n);
+    queue.add({ from: 0n, context: new Uint8Array([2]), requestToken: new Uint8Array() }, 2n);
     expect(confirmed(queue), "a response to a heartbeat sent before the read").toEqual([]);
   });
 });

@@ -1,0 +1,75 @@
+// Matches a leader's responses with the reads that this node has forwarded. The embedder's context is not enough for that: a late
+// response to an earlier use of it, also from before a restart, would confirm a read with an index that is too old. So each request
+// has a token in the `context` of its entry, which the leader echoes. raft-rs echoes the whole entry (decision 0004).
+
+import type { ReadState } from "../../ready.js";
+import type { RaftState } from "../state.js";
+import { decodeToken, encodeToken } from "./read-queue.js";
+
+/** The reads with one context that have no response yet. */
+interface OpenReads {
+  /** That of the latest read. Only its response is valid for all of them. */
+  readonly token: bigint;
+  readonly count: number;
+}
+
+/** A read without a response is forgotten after at least this many election timeouts. */
+const KEPT_TIMEOUTS = 10;
+
+export class ForwardedReads {
+  readonly #raft: RaftState;
+  readonly #open = new Map<string, OpenReads>();
+  #lastToken: bigint;
+  /** When lost reads were last forgotten, and the last token at that time. */
+  #sweep: { readonly tick: number; readonly token: bigint };
+
+  constructor(raft: RaftState) {
+    this.#raft = raft;
+    // Nothing on the disk tells two runs of a node apart, so each begins at a random token.
+    this.#lastToken = BigInt(raft.settings.randomInt(0, 2 ** 31) >>> 0) << 32n;
+    this.#sweep = { tick: raft.ticksSinceStart, token: this.#lastToken };
+  }
+
+  /** Registers a read, and returns the token for its request. */
+  add(context: Uint8Array): Uint8Array {
+    this.#forgetLost();
+    this.#lastToken += 1n;
+    const key = keyOf(context);
+    this.#open.set(key, { token: this.#lastToken, count: (this.#open.get(key)?.count ?? 0) + 1 });
+    return encodeToken(this.#lastToken);
+  }
+
+  /** Removes the reads that this response confirms, and returns their number. */
+  confirm(context: Uint8Array, requestToken: Uint8Array): number {
+    const key = keyOf(context);
+    const open = this.#open.get(key);
+    if (open === undefined || open.token !== decodeToken(requestToken)) return 0;
+    this.#open.delete(key);
+    return open.count;
+  }
+
+  #forgetLost(): void {
+    const { ticksSinceStart, settings } = this.#raft;
+    if (ticksSinceStart - this.#sweep.tick < KEPT_TIMEOUTS * settings.electionTick) return;
+    for (const [key, { token }] of this.#open) if (token <= this.#sweep.token) this.#open.delete(key);
+    this.#sweep = { tick: ticksSinceStart, token: this.#lastToken };
+  }
+}
+
+/**
+ * Takes the confirmed reads for a Ready. Responses are matched only now, because a context may be used again while its response waits
+ * here. A response without a token is trusted: its request had none, or its leader runs 0.13.0.
+ */
+export function takeReadStates(raft: RaftState, forwarded: ForwardedReads | undefined): ReadState[] {
+  const states: ReadState[] = [];
+  if (raft.readStates.length === 0) return states;
+  for (const { index, requestCtx, requestToken } of raft.readStates.splice(0)) {
+    const count = requestToken.length === 0 ? 1 : (forwarded?.confirm(requestCtx, requestToken) ?? 0);
+    for (let nth = 0; nth < count; nth += 1) states.push({ index, requestCtx });
+  }
+  return states;
+}
+
+function keyOf(context: Uint8Array): string {
+  return context.join();
+}
