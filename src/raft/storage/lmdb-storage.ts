@@ -69,6 +69,11 @@ export class LmdbStorage implements DurableLog {
     return this.log.space;
   }
 
+  /** @internal */
+  get hasInlineSnapshots(): boolean {
+    return this.log.hasInlineSnapshots;
+  }
+
   get isWaitingForThread(): boolean {
     return this.log.isWaitingForThread;
   }

@@ -18,9 +18,11 @@ import type { MessageHandler } from "../../rpc/calls/route-table.js";
 import { callErrorOf } from "../../rpc/wire/call-error.js";
 import type { NodeId } from "../core/types.js";
 import type { Clock, Logger } from "../runtime/ports.js";
+import { CLUSTER_HEADER } from "./headers.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
 import type { Sender } from "./peers/admission.js";
 import { requireMember } from "./peers/admission.js";
+import { ForeignSenders } from "./peers/foreign-senders.js";
 import type { OpenGroups } from "./peers/open-groups.js";
 import { toPeerError } from "./peers/peer-errors.js";
 import { SenderChecks, type SenderChecksOptions } from "./peers/sender-checks.js";
@@ -57,12 +59,14 @@ class HostService {
   readonly #incomingSnapshots: IncomingSnapshots;
   readonly #unknownGroups: UnknownGroups;
   readonly #received: ReceivedMetrics;
+  readonly #foreignSenders: ForeignSenders;
 
   constructor(options: HostServiceOptions, limits: TransportLimits) {
     this.#options = options;
     this.#limits = limits;
     this.#received = options.received ?? new ReceivedMetrics();
     this.#checks = new SenderChecks(options, this.#received);
+    this.#foreignSenders = new ForeignSenders(options);
     this.#unknownGroups = new UnknownGroups(options.onUnknownGroup);
     this.#incomingSnapshots = new IncomingSnapshots({
       ...options,
@@ -77,7 +81,7 @@ class HostService {
     const limits = { readMaxBytes: maxBytes, writeMaxBytes: maxBytes, isPeerTraffic: true };
     router.rpc(
       sendRaftMessage,
-      (request, context) => this.#sendRaftMessage(request, context, this.#checks.identify(context)),
+      (request, context) => this.#sendRaftMessage(request, context, this.#identify(request, context)),
       limits,
     );
     const forStream = { ...limits, handleMessages: (context: HandlerContext) => this.#openStream(context) };
@@ -91,6 +95,16 @@ class HostService {
       },
       limits,
     );
+  }
+
+  #identify({ message }: SendRaftMessageRequest, context: HandlerContext): Sender {
+    try {
+      return this.#checks.identify(context);
+    } catch (error) {
+      const isAnonymous = message.length > 0 && !context.requestHeader.has(CLUSTER_HEADER);
+      if (isAnonymous) this.#foreignSenders.rejectedHeaders(error);
+      throw error;
+    }
   }
 
   #openStream(context: HandlerContext): MessageHandler {
@@ -182,18 +196,23 @@ class HostService {
   }
 
   #decodeAll(encoded: readonly Uint8Array[], sender: NodeId): Message[] {
-    const { maxMessageBytes, maxSnapshotBytes } = this.#limits;
+    const { maxMessageBytes } = this.#limits;
     const expect = { self: this.#options.id, sender, maxMessageBytes };
     return encoded.map((bytes) => {
       const message = decodeMessage(bytes, expect);
-      if (message.msgType === MessageType.MsgSnapshot && bodyOf(message, maxSnapshotBytes) !== undefined) {
-        throw new EnvelopeError(
-          "malformed",
-          "a MsgSnapshot with a body must be sent through InstallSnapshot",
-        );
-      }
+      if (message.msgType === MessageType.MsgSnapshot) this.#requireNoBody(message);
       return message;
     });
+  }
+
+  #requireNoBody(message: Message): void {
+    try {
+      if (bodyOf(message, this.#limits.maxSnapshotBytes) === undefined) return;
+      throw new EnvelopeError("malformed", "a MsgSnapshot with a body must be sent through InstallSnapshot");
+    } catch (error) {
+      this.#foreignSenders.rejectedSnapshot(message, error);
+      throw error;
+    }
   }
 }
 
