@@ -3,21 +3,31 @@
 import { symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { createClient } from "@connectrpc/connect";
+import { type Client, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { build } from "esbuild";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { ConfChangeType, ConfChangeV2Schema, MessageSchema, MessageType } from "../../src/gen/eraftpb_pb.js";
 import { PlacementCenterService } from "../../src/gen/service_pb.js";
 import { encodeConfChange } from "../../src/raft/core/confchange/conf-change.js";
-import { encodeMessage } from "../../src/raft/core/index.js";
+import { decodeMessage, encodeMessage } from "../../src/raft/core/index.js";
+import { listenHttp2 } from "../../src/raft/transport/listeners.js";
+import { rawCluster } from "../../src/testing/raw/raw-cluster.js";
 import { freePorts } from "../support/ports.js";
 import { startProcess } from "../support/processes.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import type { TestProcess } from "../support/test-process.js";
 
-async function installExample(): Promise<{ start: (id: number) => TestProcess; base: number }> {
+const headers = { "raft-cluster-id": "map" };
+
+interface Example {
+  /** Nodes 1 to 3 are the first voters. A later node is told only its own address. */
+  start(id: number): TestProcess;
+  addressOf(id: number): string;
+}
+
+async function installExample(): Promise<Example> {
   const cwd = temporaryFolder();
   symlinkSync(join(PROJECT_ROOT, "node_modules"), join(cwd, "node_modules"), "junction");
   const dist = (path: string): string => join(PROJECT_ROOT, "dist", path);
@@ -31,12 +41,18 @@ async function installExample(): Promise<{ start: (id: number) => TestProcess; b
     packages: "external",
     tsconfigRaw: {},
   });
-  const [base = 0] = await freePorts(5);
+  const ports = await freePorts(4);
+  const addressOf = (id: number): string => `127.0.0.1:${ports[id - 1]}`;
+  const memberOf = (id: number): string => `${id}=${addressOf(id)}`;
   const start = (id: number): TestProcess => {
-    const env = { BASE_PORT: `${base}` };
-    return startProcess(["ready-loop.mjs", `${id}`], { cwd, env, stdin: true });
+    const firstVoters = id <= 3 ? [[1, 2, 3].map(memberOf).join()] : [];
+    return startProcess(["ready-loop.mjs", memberOf(id), ...firstVoters], { cwd, stdin: true });
   };
-  return { start, base };
+  return { start, addressOf };
+}
+
+function peerAt(address: string): Client<typeof PlacementCenterService> {
+  return createClient(PlacementCenterService, createGrpcTransport({ baseUrl: `http://${address}` }));
 }
 
 /** Repeats a line until it has had its effect, because a proposal is lost if there is no leader. */
@@ -53,7 +69,7 @@ async function setKeys(node: TestProcess, first: number, last: number): Promise<
 }
 
 test("an own Ready loop keeps its keys through a compaction, a new member and a crash of all nodes", async () => {
-  const { start } = await installExample();
+  const { start, addressOf } = await installExample();
   const [one, two, three] = [start(1), start(2), start(3)];
   await setKeys(one, 1, 2);
   await three.says(/k2=v, 2 keys/);
@@ -65,7 +81,7 @@ test("an own Ready loop keeps its keys through a compaction, a new member and a 
   await setKeys(behind, 26, 26);
 
   const four = start(4);
-  await type(one, "add 4", "voters: 1 2 3 4");
+  await type(one, `add 4=${addressOf(4)}`, "voters: 1 2 3 4");
   await four.says(/restored \d+: 26 keys/);
   await setKeys(four, 27, 27);
 
@@ -76,20 +92,73 @@ test("an own Ready loop keeps its keys through a compaction, a new member and a 
   await setKeys(start(4), 28, 28);
 });
 
+test("an own Ready loop responds to commands, and a node that is behind reads the latest write", async () => {
+  const { start } = await installExample();
+  const [one, two] = [start(1), start(2)];
+  await type(one, "get a", "get a: not found");
+  for (const node of [one, two]) await type(node, "set a 1", "set a 1: replaced 1");
+  const behind = start(3);
+  await type(behind, "get a", "get a: 1");
+  expect(behind.stdout).not.toContain("not found");
+});
+
+test("a joint change ends, and a node that has missed it answers the new member", async () => {
+  const { start, addressOf } = await installExample();
+  const [one, two, four] = [start(1), start(2), start(4)];
+  await type(one, `add 4=${addressOf(4)} remove 2`, "voters: 1 3 4\n");
+  await setKeys(four, 1, 1);
+  await Promise.all([one.kill(), two.kill()]);
+
+  // Node 3 has never heard of node 4, which needs its vote.
+  await type(start(3), "get k1", "get k1: v");
+});
+
+test("an own Ready loop pauses after a snapshot that has failed", async () => {
+  const { start, addressOf } = await installExample();
+  const [one] = [start(1), start(2), start(3)];
+  const refusedMsInTerm = new Map<bigint, number>();
+  const pausesMs: number[] = [];
+  // Node 4 responds like a blank node, but refuses every snapshot.
+  const blank = rawCluster().start(4);
+  const leaders = new Map<string, Client<typeof PlacementCenterService>>();
+  const routes = (router: ConnectRouter): unknown =>
+    router.rpc(PlacementCenterService.method.sendRaftMessage, (request, { requestHeader }) => {
+      const messages = request.message.map((bytes) => decodeMessage(bytes));
+      const snapshot = messages.find(({ msgType }) => msgType === MessageType.MsgSnapshot);
+      if (snapshot !== undefined) {
+        const refusedMs = refusedMsInTerm.get(snapshot.term);
+        if (refusedMs !== undefined) pausesMs.push(performance.now() - refusedMs);
+        refusedMsInTerm.set(snapshot.term, performance.now());
+        throw new ConnectError("no space");
+      }
+      for (const message of messages) blank.node.step(message);
+      const message = blank.takeMessages().map((response) => encodeMessage(response));
+      const leader = requestHeader.get("raft-address") ?? "";
+      const client = leaders.get(leader) ?? peerAt(leader);
+      leaders.set(leader, client);
+      client.sendRaftMessage({ message }, { headers }).catch(() => {});
+      return {};
+    });
+  const listener = await listenHttp2({ host: "127.0.0.1", port: Number(addressOf(4).split(":")[1]), routes });
+  onTestFinished(() => listener.close());
+
+  await type(one, `add 4=${addressOf(4)}`, "voters: 1 2 3 4");
+  await expect.poll(() => pausesMs.length).toBeGreaterThan(1);
+  // A busy machine can only make a pause longer.
+  expect(Math.min(...pausesMs)).toBeGreaterThan(900);
+});
+
 test("an own Ready loop skips a committed change that would remove all voters", async () => {
-  const { start, base } = await installExample();
+  const { start, addressOf } = await installExample();
   const [one, two] = [start(1), start(2)];
   await setKeys(one, 1, 1);
 
   const changes = [1n, 2n, 3n].map((nodeId) => ({ type: ConfChangeType.RemoveNode, nodeId }));
   const entries = [encodeConfChange(create(ConfChangeV2Schema, { changes }))];
   const proposal = create(MessageSchema, { msgType: MessageType.MsgPropose, from: 3n, to: 1n, entries });
-  const peer = createClient(
-    PlacementCenterService,
-    createGrpcTransport({ baseUrl: `http://127.0.0.1:${base + 1}` }),
-  );
+  const peer = peerAt(addressOf(1));
   const propose = async (): Promise<string> => {
-    await peer.sendRaftMessage({ message: [encodeMessage(proposal)] });
+    await peer.sendRaftMessage({ message: [encodeMessage(proposal)] }, { headers });
     return one.stdout;
   };
   await expect.poll(propose, { interval: 100 }).toContain("skipped");
@@ -101,14 +170,12 @@ test("an own Ready loop skips a committed change that would remove all voters", 
 });
 
 test("an own Ready loop survives bytes that are no message, and stops when it has lost entries", async () => {
-  const { start, base } = await installExample();
+  const { start, addressOf } = await installExample();
   const node = start(1);
-  const peer = createClient(
-    PlacementCenterService,
-    createGrpcTransport({ baseUrl: `http://127.0.0.1:${base + 1}` }),
-  );
-  await expect.poll(() => peer.sendRaftMessage({})).toBeDefined();
-  await expect(peer.sendRaftMessage({ message: [Uint8Array.of(0xff)] })).rejects.toThrow();
+  const peer = peerAt(addressOf(1));
+  await expect.poll(() => peer.sendRaftMessage({}, { headers })).toBeDefined();
+  await expect(peer.sendRaftMessage({}, { headers: { "raft-cluster-id": "other" } })).rejects.toThrow();
+  await expect(peer.sendRaftMessage({ message: [Uint8Array.of(0xff)] }, { headers })).rejects.toThrow();
 
   const heartbeat = create(MessageSchema, {
     msgType: MessageType.MsgHeartbeat,
@@ -117,6 +184,6 @@ test("an own Ready loop survives bytes that are no message, and stops when it ha
     term: 5n,
     commit: 9n,
   });
-  await expect(peer.sendRaftMessage({ message: [encodeMessage(heartbeat)] })).rejects.toThrow();
+  await expect(peer.sendRaftMessage({ message: [encodeMessage(heartbeat)] }, { headers })).rejects.toThrow();
   await expect.poll(() => [node.exit, node.stderr]).toEqual([1, expect.stringContaining("cannot commit 9")]);
 });

@@ -4,10 +4,10 @@
 import { execFileSync, spawnSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { buildSync } from "esbuild";
+import { buildSync, transformSync } from "esbuild";
 import { describe, expect, test } from "vitest";
 import { freePorts } from "../support/ports.js";
-import { PROJECT_ROOT } from "../support/source-files.js";
+import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { saveFiles } from "./script.js";
 
@@ -60,7 +60,21 @@ test("the tests in docs/database/testing.md pass, and catch the page's planted b
 test("the tests in docs/library/ticking.md pass", () => {
   const folder = newProject();
   saveFiles("docs/library/ticking.md", folder);
-  expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);
+  expect(runTests(folder)).toMatch(/# pass 3\n# fail 0\n/);
+});
+
+test("the loop in docs/library/core.md leaves a joint membership", () => {
+  const folder = newProject();
+  const [, program] = /```ts\n(.*?)```/s.exec(readText("docs/library/core.md")) ?? [];
+  const jointChange = `
+    const [{ raft }] = nodes;
+    raft.proposeConfChange(new Uint8Array(), { changes: [{ type: 2, nodeId: 4n }, { type: 2, nodeId: 5n }] });
+    work();
+    console.log(nodes.map((node) => node.raft.status()).map(({ lastIndex, confState }) => [lastIndex, ...confState.votersOutgoing]).join(" "));
+  `;
+  writeFileSync(join(folder, "core.mjs"), transformSync(program + jointChange, { loader: "ts" }).code);
+  const output = execFileSync(process.execPath, ["core.mjs"], { cwd: folder, encoding: "utf8" });
+  expect(output).toMatch(/^(node \d applies hello\n){3}5 5 5\n$/);
 });
 
 test("the test in docs/library/runtime.md passes", () => {

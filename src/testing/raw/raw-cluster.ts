@@ -25,7 +25,7 @@ export function rawCluster(options: RawClusterOptions = {}): RawCluster {
   return new RawCluster(options);
 }
 
-/** `RawNode`s on a synchronous network, as returned by `rawCluster`. */
+/** `RawNode`s on a synchronous network, as returned by `rawCluster`. Its nodes, of the type `N`, are `RawTestNode`s. */
 export class RawCluster extends RawNetwork {
   readonly #random: Random;
   readonly #config: RawClusterOptions["config"];
