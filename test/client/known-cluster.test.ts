@@ -51,7 +51,9 @@ test.each<[string, string, Record<string, KnownCluster>, Verdict["kind"]]>([
   ["all members of a cluster at half of its endpoints", "abcxyz", { x: TWIN, y: TWIN, z: TWIN }, "other"],
   ["such a cluster beside a stranger", "abcxyz", { x: TWIN, y: TWIN, z: TWIN, a: STRANGER }, "displaced"],
   ["new nodes behind its load balancer", "l", { l: TWIN }, "other"],
-  ["a stranger at most endpoints", "abc", { a: STRANGER, b: STRANGER, c: RESTORED }, "other"],
+  ["a stranger at its only endpoint", "l", { l: STRANGER }, "displaced"],
+  ["a cluster restored from a stranger there", "l", { l: cluster("5", "new", "a", "mail") }, "displaced"],
+  ["a restored cluster beside most strangers", "abc", { c: RESTORED, a: STRANGER, b: STRANGER }, "restored"],
   ["a restored cluster at one endpoint", "abc", { a: RESTORED, b: TWIN }, "restored"],
   ["a restored cluster at its only endpoint", "l", { l: RESTORED }, "restored"],
   ["a restored cluster at an address that it has learned", "l", { a: RESTORED, l: REHEARSAL }, "restored"],
@@ -75,17 +77,17 @@ test.each<[string, KnownCluster, Verdict["kind"]]>([
 
 test.each<[string, KnownCluster, string[]]>([
   ["its cluster on new nodes", TWIN, []],
-  ["a stranger", STRANGER, ['a client has switched from the cluster "shop" to the cluster "mail"']],
+  ["a restored cluster", RESTORED, ['a client has switched from the cluster "shop" to the cluster "shop-2"']],
   ["its own folders under another id", { ...OWN, clusterId: "new" }, [expect.stringContaining('"new"')]],
 ])("an unpinned client that switches to %s warns only of another cluster id", async (_, other, warnings) => {
   const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
   onTestFinished(() => warn.mockRestore());
   let current = OWN;
   const { client } = scriptedClient(({ method, headers }) => {
-    const { clusterId, identity: { folders } = { folders: "" } } = current;
+    const { clusterId, identity: { folders, restoredFrom = "" } = expect.fail() } = current;
     if (headers.get(EXPECTED_CLUSTER_HEADER)?.startsWith(folders) === false) return failsWith("otherCluster");
     const membership = { members: [{ address: "a:1" }] };
-    return method === "Members" ? { clusterId, identity: { folders }, membership } : {};
+    return method === "Members" ? { clusterId, identity: { folders, restoredFrom }, membership } : {};
   });
   for (current of [OWN, other, other]) {
     expect(await endOf(client.get("key"))).toBeUndefined();
@@ -98,6 +100,7 @@ test.each<[string, KnownCluster, { clusterId?: string }, boolean]>([
   ["switches to a restored cluster", RESTORED, {}, false],
   ["is pinned to the former cluster", RESTORED, { clusterId: "shop" }, true],
   ["finds a rehearsal", REHEARSAL, {}, true],
+  ["finds an unrelated cluster", STRANGER, {}, true],
 ])("a client that %s asks for a new client only if it stays behind", async (_, other, options, stays) => {
   const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
   onTestFinished(() => warn.mockRestore());

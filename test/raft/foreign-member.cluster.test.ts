@@ -6,6 +6,7 @@ import { RaftClientService } from "../../src/gen/service_pb.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { clientRoutes } from "../../src/server/services/client-service.js";
 import { dialerOf } from "../support/client.js";
+import { formWithMajority } from "../support/early-forming.js";
 import { ForeignMember } from "../support/foreign-member.js";
 import type { TestAddress } from "../support/nodes.js";
 import { addressesFor, startWords } from "../support/nodes.js";
@@ -81,6 +82,7 @@ test("a foreign member replicates, votes and leads", async () => {
 });
 
 test("a foreign member catches up from an inline snapshot after log compaction", async () => {
+  formWithMajority();
   const { one, two, startForeign } = await mixedGroup();
   await one.node.leaderKnown();
   const leader = [one, two].find(({ node }) => node.isLeader) ?? one;

@@ -110,10 +110,12 @@ test.each([
     ).stop();
     const moved = await startPlacementCenter({ ...options, addresses, advertise, listen: advertise });
     onTestFinished(() => moved.stop());
-    await clientOf([advertise], PATIENT).set("key", "value");
+    const client = clientOf([advertise], PATIENT);
+    await (status === 200 ? client.set("key", "value") : client.get("key"));
     const url = `http://127.0.0.1:${moved.probesAddress?.port}/readyz?exclude=applied&exclude=disk`;
     expect((await fetch(url)).status).toBe(status);
     await moved.node.updateAddress(1n, advertise, PATIENT);
+    await client.set("key", "value");
     expect((await fetch(url)).status).toBe(200);
   },
 );

@@ -23,10 +23,10 @@ export interface LostMembers {
 
 export const ADDRESS_REMEDIES = {
   awaitForming: {
-    when: "nodes with `addresses` belong to no cluster yet, or wait for all members after a restart",
+    when: "new nodes belong to no cluster yet, or wait for all of their members",
     see: "operate/members.md#while-a-node-waits",
     options: () => [
-      option`start every listed node with the same addresses and cluster id, and ${CHECK_AGAIN}`,
+      option`start every listed node with the same list and cluster id, and ${CHECK_AGAIN}`,
       option`if this persists, remove the cause that the nodes report`,
     ],
   },

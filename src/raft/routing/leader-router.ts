@@ -32,6 +32,8 @@ export interface RoutedNode {
   /** Set while the node forms or joins a cluster by itself. */
   readonly waitingFor?: string | undefined;
   /** @internal */
+  readonly awaitedVoters?: string | undefined;
+  /** @internal */
   readonly forming?: { readonly ignoresPeers: boolean } | undefined;
   /** The local state must not be read. Default false. */
   readonly isStateLost?: boolean | undefined;
@@ -210,8 +212,9 @@ export class LeaderRouter {
 
   /** Throws if this node is in no cluster. The error is the retryable `noLeader` only if the node will join without an operator. */
   #requireCluster(): void {
-    const { leaderId, isMember, waitingFor, forming } = this.#node;
-    if (leaderId !== undefined) return;
+    if (this.#node.leaderId !== undefined) return;
+    const { isMember, waitingFor, awaitedVoters, forming } = this.#node;
+    if (awaitedVoters !== undefined) throw new RaftNodeError("noLeader", awaitedVoters);
     const isOutside = isMember === false || forming?.ignoresPeers === true;
     if (isOutside && waitingFor !== undefined) throw new RaftNodeError("noLeader", waitingFor);
     this.requireMember();

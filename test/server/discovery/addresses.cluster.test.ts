@@ -287,15 +287,30 @@ test("two clusters with one id warn of each other", async () => {
 test.each([
   ["formed", (pod: Pod) => pod.start([pod])],
   ["began with the same node id", (pod: Pod) => pod.startWithMembers([pod])],
-])("clusters that %s apart warn of each other once they share a list", async (_, startAlone) => {
+])("clusters that %s apart refuse commands while they share a list", async (_, startAlone) => {
   const [first, second] = await threePods();
   for (const pod of [first, second]) {
     await (await startAlone(pod)).commands.add("a", PATIENT);
     await pod.replica.close();
   }
   for (const pod of [first, second]) await pod.start([first, second]);
-  for (const pod of [first, second])
+  for (const pod of [first, second]) {
     await expect.poll(() => pod.warnings.join()).toContain("two clusters have this cluster id");
+    await expect(pod.replica.node.propose(Buffer.from("b"))).rejects.toThrow("two clusters have this");
+  }
+  await second.replica.close();
+  await first.replica.commands.add("c", PATIENT);
+});
+
+test("a copy of a sole voter's folder that lists other nodes refuses commands until its address is updated", async () => {
+  const [original, copy, absent] = await threePods();
+  await (await original.start([original])).commands.add("a", PATIENT);
+  await original.replica.close();
+  const { node, commands, queries } = await copy.start([copy, absent], { dataDir: original.dataDir });
+  expect(await queries.all(undefined, PATIENT)).toBe("a");
+  await expect(node.propose(Buffer.from("b"))).rejects.toThrow(`its folder records ${original.address}`);
+  await node.updateAddress(node.id, copy.address, PATIENT);
+  await commands.add("c", PATIENT);
 });
 
 test("a silent voter that is not listed stays a member, and is reported until it is removed", async () => {

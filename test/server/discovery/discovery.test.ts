@@ -10,13 +10,14 @@ import { DiscoveryNotServed, type DiscoveryPeers } from "../../../src/server/dis
 import { World } from "../../../src/testing/cluster/world.js";
 import { delay } from "../../../src/util/delay.js";
 import { Pod, type Run } from "../../programs/simulation/pods/pod.js";
+import { gate } from "../../support/gate.js";
 
 interface Waiting {
   readonly node: RaftNode;
   readonly discovery: Discovery;
   readonly warnings: readonly string[];
   readonly pass: (electionTimeouts: number) => Promise<void>;
-  readonly restart: () => Promise<Run>;
+  readonly restart: (addresses?: readonly string[]) => Promise<Run>;
 }
 
 /** Starts an empty node at `b:1`. */
@@ -39,9 +40,9 @@ async function start(addresses: readonly string[], discover: DiscoveryPeers["dis
     discovery,
     warnings,
     pass: (count) => world.run(delay(world.clock, count * node.electionTimeoutMs)),
-    async restart() {
+    async restart(listed = addresses) {
       pod.stop();
-      await world.run(pod.start(addresses));
+      await world.run(pod.start(listed));
       return pod.run ?? expect.fail("the node has not restarted");
     },
   };
@@ -175,3 +176,37 @@ test.each<[keyof typeof MEMBERS, keyof typeof MEMBERS, string]>([
     await expect(write).rejects.toThrow(message);
   },
 );
+
+/** Starts a sole voter with data at `b:1`, and restarts it with `c:1` in its list. */
+async function soleVoter(atOther: () => Promise<NodeDescription>) {
+  const started = await start(["b:1"], async (address, own) => (address === "b:1" ? own : atOther()));
+  await started.pass(3);
+  const { node, discovery } = await started.restart(["b:1", "c:1"]);
+  return { node, discovery, pass: started.pass };
+}
+
+const twinAt = (address: string): NodeDescription => other({ address, hasData: true, bootstrapId: 2n });
+
+test("a sole voter refuses commands until it has asked the listed nodes, and while one is a twin", async () => {
+  const { open, opened } = gate();
+  let isRunning = true;
+  const { node, pass } = await soleVoter(async () => {
+    await opened;
+    return isRunning ? twinAt("c:1") : Promise.reject(new Error("connection refused"));
+  });
+  await pass(1);
+  expect(node.commandRefusal).toContain("it first asks");
+  open();
+  await pass(20);
+  expect(node.commandRefusal).toContain("at c:1, two clusters have this cluster id");
+  isRunning = false;
+  await pass(2);
+  expect(node.commandRefusal).toBeUndefined();
+});
+
+test("a sole voter keeps accepting commands if a twin that it does not list calls it", async () => {
+  const { node, discovery, pass } = await soleVoter(() => Promise.reject(new Error("connection refused")));
+  await pass(1);
+  discovery.meet(twinAt("stray:1"));
+  expect([node.isLeader, node.commandRefusal]).toEqual([true, undefined]);
+});

@@ -12,6 +12,8 @@ import type { NodeContext } from "../node-context.js";
 export class FormingGuard {
   /** While this is set, the node neither votes, acknowledges nor wins an election. */
   ignoresPeers = false;
+  /** Says why a sole voter must refuse commands, if it must. */
+  refusal: (() => string | undefined) | undefined;
   #awaitsFirstCommit = false;
 
   constructor(private readonly context: Pick<NodeContext, "wake"> & { readonly commit: LogIndex }) {}

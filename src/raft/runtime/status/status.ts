@@ -89,7 +89,7 @@ export interface NodeStatus {
   readonly membership: Membership;
   /** Whether this node is in `membership`, and no peer has reported its removal since. */
   readonly member: boolean;
-  /** What a node with `addresses` waits for, until it is a voter or while its cluster has lost its majority. */
+  /** What a new node waits for until it is a voter of a formed cluster, or one with `addresses` while the majority is lost. */
   readonly waitingFor?: string | undefined;
   /** Nodes that were bootstrapped with other members or another initial state. */
   readonly mismatchedPeers: readonly NodeId[];

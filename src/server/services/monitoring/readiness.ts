@@ -45,6 +45,8 @@ export interface ReadinessOptions {
     /** @internal Set if the node may run on a copy of another cluster's folder. */
     readonly copyWarning?: string | undefined;
     /** @internal */
+    readonly commandRefusal?: string | undefined;
+    /** @internal */
     probeProgress?(): void;
   } & Partial<Pick<RaftNode, "readIndex">>;
   /** Rejects within a bounded time if the disk is not writable. */
@@ -134,17 +136,11 @@ export class Readiness implements ReadinessReports {
     return cause === undefined ? "no leader is known" : `no leader is known; ${cause}`;
   }
 
-  /** A copy of a sole voter leads wherever it runs. If it were ready, a rollout would go on to replace every folder of a cluster. */
-  #suspectedCopy({ id, leaderId }: NodeStatus): string | undefined {
-    const { node, listsOtherNodes } = this.options;
-    const cause = listsOtherNodes === true && leaderId === id ? node.copyWarning : undefined;
-    return cause && `it leads alone, although its addresses list other nodes; ${cause}`;
-  }
-
   #checkStatus(status: NodeStatus, hasCaughtUp: boolean): ReadinessCheck[] {
     const { state, impairment, member, waitingFor, commit, applied, applyLagMs = 0, space } = status;
     const { maxApplyLag = DEFAULT_MAX_APPLY_LAG } = this.options;
-    const obstacle = waitingFor ?? this.#suspectedCopy(status);
+    // If a sole voter that refuses commands were ready, a rollout would go on to replace every folder of a cluster.
+    const obstacle = waitingFor ?? this.options.node.commandRefusal;
     const lag = commit - applied;
     const isLate = applyLagMs >= MAX_APPLY_LAG_MS;
     const limit = isLate

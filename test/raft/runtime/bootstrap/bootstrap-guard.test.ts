@@ -7,10 +7,19 @@ import type { MembershipRecord } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState } from "../../../../src/raft/core/messages.js";
 import { bootstrapIdOf } from "../../../../src/raft/runtime/bootstrap/bootstrap-id.js";
 import { BootstrapMismatch } from "../../../../src/raft/runtime/errors.js";
-import { bootstrapMembership, ELECTION_MS, Group, type Station } from "../../../support/node-harness.js";
+import type { RaftNodeOptions } from "../../../../src/raft/runtime/options.js";
+import {
+  bootstrapMembership,
+  ELECTION_MS,
+  Group,
+  type Station,
+  type TestOptions,
+} from "../../../support/node-harness.js";
 import { bytesOf } from "../../../support/node-machine.js";
 
 const ALL = [1n, 2n, 3n];
+
+type Options = TestOptions & Pick<RaftNodeOptions, "formsWithAllVoters">;
 
 interface Bootstrap {
   readonly voters?: readonly bigint[];
@@ -19,12 +28,17 @@ interface Bootstrap {
   readonly isRecorded?: boolean;
 }
 
-async function start(group: Group, id: bigint, bootstrap: Bootstrap = {}): Promise<Station> {
+async function start(
+  group: Group,
+  id: bigint,
+  bootstrap: Bootstrap = {},
+  options: Options = {},
+): Promise<Station> {
   const { voters = ALL, state, isRecorded = true } = bootstrap;
   const confState = newConfState({ voters: [...voters] });
   const record: MembershipRecord = bootstrapMembership(voters);
   if (isRecorded) record.bootstrapId = bootstrapIdOf(confState, state);
-  return group.add(id, record, { fastFirstElection: true }, async (snapshots) => {
+  return group.add(id, record, { fastFirstElection: true, ...options }, async (snapshots) => {
     if (state === undefined) return;
     const metadata = create(SnapshotMetadataSchema, { index: 1n, term: 1n, confState });
     await snapshots.create(metadata, record, (sink) => sink(bytesOf(JSON.stringify([state]))));
@@ -64,6 +78,60 @@ describe("a new group", () => {
     for (const id of [1n, 3n]) await start(group, id);
     await group.clock.settle();
     expect(group.leader()).toBeUndefined();
+    await group.stop();
+  });
+});
+
+describe("a group that forms with all voters", () => {
+  const FORMING: Options = { formsWithAllVoters: true };
+
+  async function twoOfThree(bootstrap: Bootstrap = {}): Promise<Group> {
+    const group = await Group.of([]);
+    for (const id of [2n, 3n]) await start(group, id, bootstrap, FORMING);
+    await group.clock.advance(20 * ELECTION_MS);
+    return group;
+  }
+
+  test.each<readonly [string, (group: Group) => Promise<unknown>]>([
+    ["the same members", (group) => start(group, 1n, {}, FORMING)],
+    ["other members", (group) => start(group, 1n, { voters: [1n, 2n, 3n, 4n] }, FORMING)],
+    ["no bootstrap id", (group) => start(group, 1n, { isRecorded: false })],
+    ["no members", (group) => group.add(1n)],
+  ])("elects nobody until the last voter has started, with %s", async (_, startLast) => {
+    const group = await twoOfThree();
+    expect(group.leader()).toBeUndefined();
+    expect(group.node(2n).status().waitingFor).toMatch(/start node 1$/);
+    await startLast(group);
+    await group.propose((await group.elect()).id, "written");
+    expect(group.node(2n).status().waitingFor).toBeUndefined();
+    await group.stop();
+  });
+
+  test("elects nobody beside a voter that has had data, also once that has stopped again", async () => {
+    const group = await Group.of([]);
+    await start(group, 1n, { voters: [1n] });
+    await group.propose((await group.elect()).id, "written");
+    for (const id of [2n, 3n]) await start(group, id, {}, FORMING);
+    await group.clock.advance(5 * ELECTION_MS);
+    group.crash(1n);
+    await group.clock.advance(20 * ELECTION_MS);
+    expect(group.leader()).toBeUndefined();
+    await group.stop();
+  });
+
+  test("needs only a majority if it has an initial state", async () => {
+    const group = await twoOfThree({ state: "restored" });
+    expect(group.leader()).toBeDefined();
+    await group.stop();
+  });
+
+  test("needs only a majority after its first election", async () => {
+    const group = await twoOfThree();
+    await start(group, 1n, {}, FORMING);
+    await group.propose((await group.elect()).id, "written");
+    group.crash(1n);
+    for (const id of [2n, 3n]) await group.restart(group.crash(id), FORMING);
+    await group.propose((await group.elect()).id, "again");
     await group.stop();
   });
 });

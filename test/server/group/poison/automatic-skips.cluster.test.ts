@@ -15,6 +15,7 @@ import { createToken, tokenLines } from "../../../../src/server/services/access/
 import { systemClock } from "../../../../src/util/system-clock.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { dialerOf } from "../../../support/client.js";
+import { formWithMajority } from "../../../support/early-forming.js";
 import { addressesFor, startHost, startNode, type TestAddress } from "../../../support/nodes.js";
 import { SERVERS } from "../../../support/own-servers.js";
 import { portOf } from "../../../support/ports.js";
@@ -202,6 +203,7 @@ test.each([
 });
 
 test("a new group skips its first command once its last member has started", async () => {
+  formWithMajority();
   const addresses = await addressesFor(3);
   const [one = expect.fail(), two = expect.fail(), late = expect.fail()] = addresses.map(
     (at) => new Member(at, addresses),

@@ -8,6 +8,7 @@ import { DataLossDetected } from "../../../../src/raft/runtime/errors.js";
 import type { EmbedOptions } from "../../../../src/server/embed-options.js";
 import type { EmbeddedNode } from "../../../../src/server/embedded-node.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
+import { formWithMajority } from "../../../support/early-forming.js";
 import { startWords } from "../../../support/nodes.js";
 import { freePorts } from "../../../support/ports.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
@@ -144,6 +145,7 @@ test("a voter with a stale folder stops if the leader relies on entries that it 
 });
 
 test("a node that one peer has stopped can start again, and stays out until it is replaced", async () => {
+  formWithMajority();
   const group = await Group.of(3);
   const [first, second] = await Promise.all([group.start(1n), group.start(2n)]);
   await first.node.leaderKnown(PATIENCE);
@@ -167,6 +169,7 @@ test("a node that one peer has stopped can start again, and stays out until it i
 });
 
 test("accepts a late initial member and a node that reuses a removed id", async () => {
+  formWithMajority();
   const group = await Group.of(3);
   const [first, second] = await Promise.all([group.start(1n), group.start(2n)]);
   await first.node.leaderKnown(PATIENCE);

@@ -190,33 +190,39 @@ test("a client rejects a rehearsal at its only address, and continues in a resto
 });
 
 test.each([
-  { successor: "a fresh cluster", end: "compacted" },
+  { successor: "a fresh cluster with its id", end: "compacted" },
+  { successor: "a fresh cluster with another id", end: "otherCluster" },
   { successor: "a rehearsal", end: "otherCluster" },
   { successor: "a restored cluster", end: "continued" },
-])("a resumed stream whose only address passes to $successor has the result $end", async ({ end }) => {
-  const { addresses: members, leader } = await startGroup(1);
-  const [at = expect.fail("there is one address")] = members;
-  await leader.write("a", PATIENT);
-  const transport = clusterTransport({ endpoints: [at.address], ...PATIENT });
-  onTestFinished(() => transport.close());
-  const client = createClient(RaftMetricsService, transport);
-  await client.members({});
-  const stream = resumeStream(client.watchMetrics, {}, () => ({}));
-  await stream.next();
-  const file = join(temporaryFolder(), "backup");
-  await saveBackup(leader, file, PATIENT);
-  await leader.close();
-  const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId: "next", members };
-  if (end !== "compacted") await restoreBackup(file, { ...options, rehearsal: end === "otherCluster" });
-  await startWritable(at, options);
+])(
+  "a resumed stream whose only address passes to $successor has the result $end",
+  async ({ successor, end }) => {
+    const { addresses: members, leader } = await startGroup(1);
+    const [at = expect.fail("there is one address")] = members;
+    await leader.write("a", PATIENT);
+    const transport = clusterTransport({ endpoints: [at.address], ...PATIENT });
+    onTestFinished(() => transport.close());
+    const client = createClient(RaftMetricsService, transport);
+    await client.members({});
+    const stream = resumeStream(client.watchMetrics, {}, () => ({}));
+    await stream.next();
+    const file = join(temporaryFolder(), "backup");
+    await saveBackup(leader, file, PATIENT);
+    const clusterId = end === "compacted" ? leader.node.clusterId : "next";
+    await leader.close();
+    const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId, members };
+    if (!successor.startsWith("a fresh"))
+      await restoreBackup(file, { ...options, rehearsal: end === "otherCluster" });
+    await startWritable(at, options);
 
-  const follow = async (): Promise<string> => {
-    for await (const { clusterId } of stream) if (clusterId === "next") return "continued";
-    return "done";
-  };
-  expect(await follow().catch((error: unknown) => errorDetail(error)?.reason)).toBe(end);
-  if (end !== "otherCluster") expect((await client.members({})).clusterId).toBe("next");
-});
+    const follow = async (): Promise<string> => {
+      for await (const metrics of stream) if (metrics.clusterId === "next") return "continued";
+      return "done";
+    };
+    expect(await follow().catch((error: unknown) => errorDetail(error)?.reason)).toBe(end);
+    if (end !== "otherCluster") expect((await client.members({})).clusterId).toBe(clusterId);
+  },
+);
 
 test("a node rejects the first call of a client that is pinned to another id", async () => {
   const { addresses } = await startGroup(1);

@@ -1,0 +1,59 @@
+// Collects the status of a running node.
+
+import { withJson } from "../core/json-view.js";
+import type { Runtime } from "./runtime.js";
+import type { NodeStatus } from "./status/status.js";
+
+type DerivedField =
+  | "stuck"
+  | "waitingFor"
+  | "agreement"
+  | "leaderId"
+  | "leaderAddress"
+  | "mismatchedPeers"
+  | "snapshotFailure";
+
+/** The fields that a node also offers one by one. */
+type DerivedStatus = Pick<NodeStatus, DerivedField> & { readonly isMember: boolean };
+
+export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
+  const { options, peers } = runtime;
+  const core = runtime.coreStatus();
+  const { stuck, waitingFor } = node;
+  const { id, clusterId, stateMachine, snapshots } = options;
+  return withJson({
+    id,
+    clusterId,
+    state: runtime.state,
+    impairment: runtime.impairment,
+    ...(stuck && { stuck }),
+    agreement: node.agreement,
+    role: runtime.role,
+    term: core.hardState.term,
+    vote: core.hardState.vote === 0n ? undefined : core.hardState.vote,
+    leaderId: node.leaderId,
+    leaderAddress: node.leaderAddress,
+    asleep: runtime.isAsleep,
+    firstIndex: core.firstIndex,
+    lastIndex: core.lastIndex,
+    persisted: core.persisted,
+    commit: core.hardState.commit,
+    applied: stateMachine.appliedIndex,
+    snapshotIndex: snapshots.latest()?.metadata?.index ?? 0n,
+    membership: peers.membership,
+    member: node.isMember,
+    ...(waitingFor !== undefined && { waitingFor }),
+    mismatchedPeers: node.mismatchedPeers,
+    promotable: core.promotable,
+    transferringTo: runtime.isLeader ? core.leadTransferee : undefined,
+    progress: runtime.isLeader ? (core.progress ?? []) : [],
+    pendingProposals: runtime.requests.proposals.count,
+    pendingReads: runtime.requests.reads.count,
+    inboxMessages: runtime.inbox.size,
+    readysInFlight: runtime.readysInFlight,
+    slowWriteMs: runtime.slowWriteMs,
+    applyLagMs: runtime.applyLag.measureMs(),
+    snapshotFailure: node.snapshotFailure,
+    space: runtime.space,
+  });
+}
