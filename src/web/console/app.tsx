@@ -50,14 +50,15 @@ export function App() {
         // Keep the drafts only if the same user logs in again.
         if (author.current !== rights.tokenName) dropDrafts();
         author.current = rights.tokenName;
-        setGuest(rights.canLogIn && rights.seesCluster);
+        const seesPages = rights.seesCluster || rights.seesKeys;
+        setGuest(rights.canLogIn && seesPages);
         setHasLocalToken(rights.hasLocalToken);
         // Such a node takes an unknown token for none, because the header may be meant for the application.
         const isWrongToken = rights.hasLocalToken && rights.canLogIn && storedToken() !== undefined;
         if (isWrongToken) {
           forgetToken();
           setSession({ kind: "loggedOut", why: NOT_THE_LOCAL_TOKEN });
-        } else if (rights.canLogIn && !rights.seesCluster) askForToken();
+        } else if (rights.canLogIn && !seesPages) askForToken();
         else setSession({ kind: "loggedIn", rights });
       } catch (error) {
         if (signal.aborted) return;
