@@ -1,8 +1,11 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import { readLocalToken } from "../../../src/server/security/local-token.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { expose, shop } from "../../client/database/shop.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { startCluster } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { startConsoles } from "./support/console-cluster.js";
@@ -51,5 +54,31 @@ test.runIf(hasBrowser)(
     await page.getByRole("link", { name: "node 3" }).click();
     await page.getByText("This node requires an access token.").waitFor();
     expect(page.url()).toBe(url(3n, "cluster"));
+  },
+);
+
+test.runIf(hasBrowser)(
+  "with expose, a guest's page moves, and one with the local token links the others",
+  async () => {
+    const { replicas, replica } = await startCluster(3, { machine: shop, expose, http: "127.0.0.1:0" });
+    await replica.commands.secretOnly("for operators");
+    const [first, second] = replicas.map(({ httpAddress }) => `http://127.0.0.1:${httpAddress?.port}/`);
+    const [guest, operator] = await Promise.all([open(`${first}#/cluster`), open(`${first}#/state/secrets`)]);
+    const logIn = async () => {
+      await operator.getByRole("button", { name: "Log in" }).click();
+      await operator.getByLabel("Token").fill(readLocalToken() ?? "");
+      await operator.getByLabel("Token").press("Enter");
+      await operator.getByText("for operators").waitFor();
+    };
+    await guest.getByRole("row", { name: "Node 2" }).getByText("database").waitFor();
+    await logIn();
+    // The title shows that the page has a report of the nodes.
+    await expect.poll(() => operator.title()).not.toContain("placement center");
+
+    await replica.close();
+    await guest.waitForURL(`${second}#/cluster`);
+    await operator.getByRole("link", { name: "node 2" }).click();
+    await operator.waitForURL(`${second}#/state/secrets`);
+    await logIn();
   },
 );
