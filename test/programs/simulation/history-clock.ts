@@ -4,6 +4,8 @@
 import type { KvHistory } from "../../../src/store/kv/history/kv-history.js";
 import type { Scheduler } from "../../../src/testing/time/scheduler.js";
 
+export { MAX_DELAY_MS } from "../../../src/util/system-clock.js";
+
 let scheduler: Scheduler | undefined;
 
 export const systemClock: NonNullable<ConstructorParameters<typeof KvHistory>[1]> = {
