@@ -4,7 +4,7 @@
 import { ConnectError, type Interceptor } from "@connectrpc/connect";
 import { setTrailerStatus } from "@connectrpc/connect/protocol-grpc";
 import { mapStreamErrors } from "../../util/stream-errors.js";
-import { ownMetadata, withOwnMetadata } from "../wire/error-metadata.js";
+import { ownMetadata, withOriginOf, withOwnMetadata } from "../wire/error-metadata.js";
 
 /** Returns the trailers of an error. */
 type Encode = (error: ConnectError) => Headers;
@@ -37,9 +37,11 @@ export function wholeStatusTrailers(trailers: Headers | undefined, error: Connec
 export function errorForConnect(thrown: unknown, requestHeader: Headers): unknown {
   if (!(thrown instanceof ConnectError)) return thrown;
   const error = wellFormed(thrown);
-  if (!/^application\/grpc(?!-web)/i.test(requestHeader.get("content-type") ?? "")) return error;
+  const isLimited = /^application\/grpc(?!-web)/i.test(requestHeader.get("content-type") ?? "");
   const encode: Encode = (part) => setTrailerStatus(new Headers(), part);
-  return bytesOf(encode(error)) <= MAX_STATUS_BYTES ? error : shortened(error, encode);
+  const fits = !isLimited || bytesOf(encode(error)) <= MAX_STATUS_BYTES;
+  // Newer versions of connect-es withhold the metadata of an error that came from another service.
+  return withOriginOf(thrown, fits ? error : shortened(error, encode));
 }
 
 /** Applies `errorForConnect` to the errors of a route. It must be the outermost interceptor. */

@@ -7,7 +7,7 @@ import { StringValueSchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { connectNodeAdapter, createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { fitGrpcErrors } from "../../../src/rpc/protocols/grpc-status.js";
+import { errorForConnect, fitGrpcErrors } from "../../../src/rpc/protocols/grpc-status.js";
 import { Topics } from "../../server/services/own-service.js";
 import { errorOf, serve } from "../../support/calls.js";
 
@@ -85,4 +85,10 @@ describe.each(Object.entries(SERVERS))("on %s", (_, start) => {
     for (const error of await received("🚀 is taken".slice(1), {}, "small"))
       expect(error.rawMessage).toBe("\ufffd is taken");
   });
+});
+
+test("an error from another service still counts as received once it is cut", () => {
+  const received = Object.assign(new ConnectError("x".repeat(9_000)), { isWireError: true });
+  const cut = errorForConnect(received, new Headers({ "content-type": "application/grpc" }));
+  expect(cut).toMatchObject({ isWireError: true, rawMessage: expect.stringContaining("[cut") });
 });
