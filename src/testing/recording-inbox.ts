@@ -2,6 +2,7 @@
 
 import type { NodeId } from "../raft/core/types.js";
 import type { Message, PeerInbox } from "../raft/runtime/ports.js";
+import { systemClock } from "../util/system-clock.js";
 
 const DEFAULT_TIMEOUT_MS = 20_000;
 
@@ -48,17 +49,17 @@ export class RecordingInbox implements PeerInbox {
    */
   async until(condition: (inbox: RecordingInbox) => boolean, timeoutMs = DEFAULT_TIMEOUT_MS): Promise<void> {
     let expired = false;
-    const timer = setTimeout(() => {
+    const cancel = systemClock.after(timeoutMs, () => {
       expired = true;
       this.#wake();
-    }, timeoutMs);
+    });
     try {
       while (!condition(this)) {
         if (expired) throw new Error(`timed out after ${timeoutMs} ms; recorded: ${this.#summary()}`);
         await new Promise<void>((resolve) => this.#waiters.push(resolve));
       }
     } finally {
-      clearTimeout(timer);
+      cancel();
     }
   }
 
