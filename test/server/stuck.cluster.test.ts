@@ -36,7 +36,7 @@ async function metricsPage(port: number | undefined): Promise<string> {
 
 test("a stuck node of a database says so and ends its remote streams, while its local feed goes on", async () => {
   const members = await addressesFor(3);
-  const expose = { ...NODE.expose, changes: { tables: ["jobs"] } } as const;
+  const expose = { ...NODE.expose, changes: { tables: ["jobs"], rowsOnly: true } } as const;
   const options = { ...NODE, expose, members, http: "127.0.0.1:0", nodeLimits: { hangTimeoutMs: 60_000 } };
   const replicas = await Promise.all(members.map((at) => startNode(at, { ...options, id: at.id })));
   for (const replica of replicas) await replica.commands.write([["a", MINE]], PATIENT);

@@ -70,7 +70,7 @@ export const expose: ExposeConfig<typeof shop> = {
     part: { input: UninterpretedOption_NamePartSchema },
     broken: {},
   },
-  changes: ["stock", "notes"],
+  changes: { tables: ["stock", "notes"], rowsOnly: false },
 };
 
 type ShopOptions = Partial<EmbedMachineOptions<typeof shop>>;

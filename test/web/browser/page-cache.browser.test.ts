@@ -21,7 +21,7 @@ test.runIf(hasFullBrowser)(
     const { commands } = await start({
       allowedOrigins: [origin],
       http,
-      expose: { ...expose, changes: ["jobs"] },
+      expose: { ...expose, changes: { tables: ["jobs"], rowsOnly: true } },
     });
     const entryPoints = [join(PROJECT_ROOT, "test/web/browser/support/shop-page.ts")];
     const { outputFiles } = await build({ entryPoints, bundle: true, write: false, tsconfigRaw: {} });

@@ -1,5 +1,6 @@
 // The change feed as remote callers see it: only the rows of listed tables, and only the inputs and results of listed commands.
 
+import type { HandlerContext } from "@connectrpc/connect";
 import type { DatabaseChangesRequest } from "../../../gen/service_pb.js";
 import { FailureDetail_Kind } from "../../../gen/service_pb.js";
 import type { Row } from "../../../machine/database/changes.js";
@@ -11,12 +12,17 @@ import type { LogIndex, NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
 import { errorOfKind } from "../../../rpc/failure-detail.js";
+import { abortedWith } from "../../../util/aborted-with.js";
 import { waitsFor } from "../../../util/delay.js";
 import { spreadIdleMs } from "../../../util/spread.js";
+import type { LeaderCalls } from "../leader/leader-calls.js";
+import { StreamLimit } from "../stream-limit.js";
+import type { Authorizer } from "./authorizer.js";
 import type { Exposure } from "./exposure.js";
 import { historyIdOf, isSameHistory } from "./history-id.js";
+import { recheck } from "./recheck.js";
 import { compacted, notExposed, toValue } from "./remote-output.js";
-import type { FeedResponse, SharedResponses } from "./shared-responses.js";
+import { type FeedResponse, SharedResponses } from "./shared-responses.js";
 
 /** A change of any release. */
 interface AnyChange {
@@ -41,6 +47,14 @@ export interface FeedSource {
   changes(options: ChangesOptions): AsyncIterableIterator<AnyChange>;
 }
 
+interface FeedParts {
+  readonly replica: FeedSource & { readonly calls: Pick<LeaderCalls, "read" | "requireMember"> };
+  readonly exposure: Exposure;
+  readonly authorizer: Authorizer | undefined;
+  readonly clock: Clock;
+  readonly folders: () => FolderRecords;
+}
+
 interface FeedContext {
   readonly clock: Clock;
   readonly signal: AbortSignal;
@@ -50,13 +64,45 @@ interface FeedContext {
 
 /** A reader learns the position behind hidden changes this soon. Otherwise its own could leave the history while it is up to date. */
 const HIDDEN_PROGRESS_MS = 100;
+/** Feeds share the encoding of a change, but each has to decode and send it. */
+const MAX_FEEDS = 1_000;
+
+export class ExposedFeeds {
+  readonly #shared = new SharedResponses();
+  readonly #limit = new StreamLimit(
+    MAX_FEEDS,
+    () => new RaftNodeError("inboxFull", `this replica already serves ${MAX_FEEDS} feeds: use another node`),
+  );
+
+  constructor(private readonly parts: FeedParts) {}
+
+  async *stream(
+    request: DatabaseChangesRequest,
+    context: HandlerContext,
+    signal: AbortSignal,
+  ): AsyncGenerator<FeedResponse> {
+    const { replica, exposure, authorizer, clock, folders } = this.parts;
+    if (!isReadyFor(replica, request, folders())) await replica.calls.read(context, {}, () => {});
+    replica.calls.requireMember();
+    const selected = selectedTables(exposure, request.tables);
+    const tables = (await authorizer?.allowedTables(selected, context)) ?? selected;
+    const ending = abortedWith(signal);
+    const isAllowed = async (): Promise<boolean> =>
+      (await authorizer?.allowedTables(tables, context))?.size === tables.size;
+    const cancelTimer = authorizer && recheck(clock, "feed", isAllowed, (error) => ending.abort(error));
+    try {
+      const feed: FeedContext = { clock, signal: ending.signal, shared: this.#shared, folders };
+      yield* this.#limit.run(exposedChanges(replica, { ...exposure, tables }, request, feed));
+      if (!signal.aborted) ending.signal.throwIfAborted();
+    } finally {
+      cancelTimer?.();
+      ending.abort();
+    }
+  }
+}
 
 /** Whether a feed can start without a leader. A node that is joining learns its members and their folders from one. */
-export function isReadyFor(
-  { node }: FeedSource,
-  request: DatabaseChangesRequest,
-  folders: FolderRecords,
-): boolean {
+function isReadyFor({ node }: FeedSource, request: DatabaseChangesRequest, folders: FolderRecords): boolean {
   return node.isMember && hasHistoryOf(request, folders);
 }
 
@@ -129,7 +175,7 @@ export async function* exposedChanges(
   }
 }
 
-export function selectedTables({ tables }: Exposure, requested: readonly string[]): ReadonlySet<string> {
+function selectedTables({ tables }: Exposure, requested: readonly string[]): ReadonlySet<string> {
   const unlisted = requested.find((table) => !tables.has(table));
   if (unlisted !== undefined) throw notExposed("table", unlisted);
   if (tables.size === 0)

@@ -12,11 +12,12 @@ import { databaseRoutes } from "../../../../src/server/services/exposed/database
 import { checkExposure } from "../../../../src/server/services/exposed/exposure.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
-import { expose, shop, startShop } from "../../../client/database/shop.js";
+import { connectShop, expose, shop, startShop } from "../../../client/database/shop.js";
 import { budgetOf } from "../../../rpc/support/memory.js";
 import { transportTo } from "../../../support/calls.js";
 import { failureOf } from "../../../support/failure.js";
 import { collect } from "../../../support/iteration.js";
+import { addressesFor, startHost } from "../../../support/nodes.js";
 
 const TEA = { item: "tea", count: 1 };
 const ADD_TEA = { name: "add", argument: { case: "inputText", value: JSON.stringify(TEA) } } as const;
@@ -170,10 +171,38 @@ test("a protobuf input has the hook's fields, whichever form the caller has sent
     await expect(call()).rejects.toMatchObject({ code: "invalidArgument" });
 });
 
-test("a hook beside expose causes a warning", async () => {
-  const warn = vi.fn();
-  await startShop(Object({ authorize: () => false, logger: { ...SILENT, warn } }));
-  expect(warn).toHaveBeenCalledWith(expect.anything(), expect.stringContaining("move it into expose"));
+test("a hook beside expose is refused, on a node, a host and a group", async () => {
+  const stray = Object({ authorize: () => false });
+  const members = await addressesFor(1);
+  await expect(startShop(stray)).rejects.toThrow("move it into expose");
+  await expect(startHost(members[0], { machine: shop, expose, ...stray })).rejects.toThrow(
+    "move it into expose",
+  );
+  const guarded = { ...expose, authorize: () => true };
+  const host = await startHost(members[0], {
+    machine: shop,
+    expose: guarded,
+    group: () => stray,
+    logger: SILENT,
+  });
+  await expect(host.createGroup({ id: 1, members })).rejects.toThrow("move it into expose");
+});
+
+test("a group with its own list inherits the hook of its host, unless it has one", async () => {
+  const members = await addressesFor(1);
+  const host = await startHost(members[0], {
+    clusterId: "shop",
+    machine: shop,
+    expose: { authorize: () => false },
+    group: (id) => ({ expose: id === 1n ? expose : { ...expose, authorize: () => true } }),
+    logger: SILENT,
+  });
+  const addIn = async (group: bigint) => {
+    await host.createGroup({ id: group, members });
+    return connectShop([members[0].address], { group }).commands.add(TEA);
+  };
+  await expect(addIn(1n)).rejects.toMatchObject(DENIED);
+  await addIn(2n);
 });
 
 test("a feed has the tables that the hook allows when it opens", async () => {

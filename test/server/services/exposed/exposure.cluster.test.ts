@@ -289,6 +289,8 @@ test.each([
   [{ changes: { rowsOnly: true } }, "expose.changes.tables must be a list"],
   [{ changes: { tables: ["stock"], rowOnly: true } }, "expose.changes.rowOnly is not an option"],
   [{ changes: { tables: ["stock"], rowsOnly: "yes" } }, "rowsOnly must be true or false"],
+  [{ commands: ["add"], changes: ["stock"] }, "rowsOnly must be true or false"],
+  [{ commands: ["add"], changes: { tables: ["stock"] } }, "rowsOnly must be true or false"],
   [{ authorize: true }, "expose.authorize must be a function"],
 ])("a node does not start with a wrong list (%#)", async (expose, message) => {
   await expect(startShop(Object({ expose }))).rejects.toThrow(message);
