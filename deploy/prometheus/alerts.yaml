@@ -242,7 +242,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} cannot reload its token file"
-          description: "The node keeps using the previous tokens, and ignores additions and revocations. Its log gives the cause."
+          description: "The node adds no token, and refuses those that the file lacks. Its log gives the cause."
 
       - alert: PlacementCenterCommandsRefused
         expr: rate(raftnode_server_proposals_refused_total{job="placement-center"}[2m]) > 0

@@ -21,6 +21,7 @@ import { type HostProcess, prepareProcess, reloads } from "./process/host-proces
 import { openListeners } from "./process/listeners.js";
 import { checkNodeOptions, type MemberList } from "./process/node-options.js";
 import { statusPage } from "./services/monitoring/operator-pages.js";
+import { withoutData } from "./services/monitoring/without-data.js";
 
 const CALLS_PER_ELECTION_TIMEOUT = 4;
 
@@ -110,7 +111,11 @@ export async function embedRaftNode<M extends StateMachine>(
         readiness,
         version,
         logger,
-        status: () => ({ ...statusPage(group.node.status()), ...host.machines.versions() }),
+        status: (showsData) => {
+          const status = { ...statusPage(group.node.status()), ...host.machines.versions() };
+          return showsData ? status : withoutData(status);
+        },
+        showsData: access.pageShowsData,
         metrics: metricsPage(host, options, group, discovery?.writeMetrics),
         authorize: (path, request) => access.authorizePage(path, request),
         probes: gateway && pagesOf(gateway.probes, readiness),

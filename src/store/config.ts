@@ -27,7 +27,7 @@ import {
   readMembers,
   requireDistinct,
 } from "../server/process/node-options.js";
-import type { AccessOptions } from "../server/security/access.js";
+import type { AccessOptions } from "../server/security/access-options.js";
 import type { TlsOptions } from "../server/security/tls.js";
 import type { LogLevelControl } from "../server/services/admin-service.js";
 import { shown } from "../util/shown.js";

@@ -62,7 +62,11 @@ describe("a relative path keeps its meaning after process.chdir", () => {
       ["data", "embedders"],
       ["new", "new"],
     ] as const) {
-      const { stateMachine } = await embed({ dataDir: join(home, folder), clusterId });
+      const { stateMachine } = await embed({
+        dataDir: join(home, folder),
+        clusterId,
+        access: { tokensFile: join(home, "tokens.toml") },
+      });
       await expect.poll(() => stateMachine.text).toContain("kept");
     }
   });

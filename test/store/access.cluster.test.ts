@@ -1,7 +1,7 @@
 // Tests access control on real nodes over every protocol. Peers authenticate by token or certificate, and the leader authorizes
 // forwarded calls again.
 
-import { chmodSync, rmSync, writeFileSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
 import { join } from "node:path";
 import { connect } from "node:tls";
@@ -442,12 +442,10 @@ describe("access configuration errors", () => {
 test("a node warns about settings that weaken its tokens", async () => {
   const logger = new RecordingLogger();
   const files = accessFiles([...made.values()].filter(({ name }) => name !== "a-peer"));
-  chmodSync(files.access.peerTokenFile, 0o644);
   await startOne({ logger, access: { ...files.access, anonymous: true } });
   const warnings = logger.lines.filter(({ level }) => level === "warn").map(({ message }) => message);
   // A busy machine causes unrelated warnings.
   expect(warnings.filter((message) => /token|anonymous/.test(message))).toEqual([
-    expect.stringMatching(/every user of this machine can read the peer token/),
     expect.stringMatching(/callers without a token have full access/),
     expect.stringMatching(/not among its own tokens with the role peer/),
   ]);

@@ -14,7 +14,7 @@ import { senderChecks } from "../group/peer-routes.js";
 import { advertisedAddress } from "../process/addresses.js";
 import { joiningFile } from "../process/host-folder.js";
 import type { HostProcess } from "../process/host-process.js";
-import { lacksPeerCredentials } from "../security/access.js";
+import { lacksPeerCredentials } from "../security/access-options.js";
 import { requireReachable } from "../services/membership/reachability.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 import { Discovery } from "./discovery.js";

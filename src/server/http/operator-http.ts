@@ -15,6 +15,8 @@ export interface OperatorHandlerOptions extends OperatorPagesOptions {
   readonly logger: Logger;
   /** Returns the rejection, or undefined if the page may be shown. It is not called for probes. */
   readonly authorize: (path: string, request: NodeRequest) => ServiceError | undefined;
+  /** Whether the visitor may see keys of rows and texts of exceptions. Default: none may. */
+  readonly showsData?: ((request: NodeRequest) => boolean) | undefined;
   /** Additional pages that need no authentication. */
   readonly probes?: BoundProbes | undefined;
 }
@@ -36,6 +38,7 @@ const PROBES: readonly string[] = ["/livez", "/readyz"];
 export function operatorHandler({
   logger,
   authorize,
+  showsData,
   probes,
   ...options
 }: OperatorHandlerOptions): NodeHandler {
@@ -63,7 +66,9 @@ export function operatorHandler({
       send(response, status, "text/plain; charset=utf-8", `${refusal.message}\n`, isHead, challenge);
       return;
     }
-    (probe?.(queryOf(request)) ?? operatorPage(options, request.url ?? "")).then(
+    (
+      probe?.(queryOf(request)) ?? operatorPage(options, request.url ?? "", !isOpen && showsData?.(request))
+    ).then(
       (page) => {
         if (page === undefined) send(response, 404, "text/plain; charset=utf-8", NO_SUCH_PATH, isHead);
         else send(response, page.status, page.contentType, page.body, isHead);

@@ -7,7 +7,7 @@ import type { TransportLimits } from "../../raft/transport/limits.js";
 import type { HostAndPort } from "../../rpc/dialing/address.js";
 import type { ListenTarget } from "../../rpc/listeners/listen.js";
 import type { ConsoleMode } from "../http/console-files.js";
-import type { AccessOptions } from "../security/access.js";
+import type { AccessOptions } from "../security/access-options.js";
 import type { TlsOptions } from "../security/tls.js";
 import type { LogLevelControl } from "../services/admin-service.js";
 import type { AddressList } from "./address-list.js";

@@ -33,7 +33,7 @@ import {
 import { canonicalAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../http/console-files.js";
-import { plainAccessOptions } from "../security/access.js";
+import { plainAccessOptions } from "../security/access-options.js";
 import { originPolicy } from "../security/allowed-origins.js";
 import { TLS_OPTION_NAMES } from "../security/tls.js";
 

@@ -87,7 +87,7 @@ describe.each([
   test("gets a warning while its token file is rejected", async () => {
     const { write, listTokens, doctor } = await startNode(hasManyGroups);
     write("tokens", "[[token");
-    expect(await doctor()).toEqual(only(/^warning correctTokenFile: .*no token has been revoked/));
+    expect(await doctor()).toEqual(only(/^warning correctTokenFile: .*those that it lacks are revoked/));
     listTokens();
     expect(await doctor()).toEqual([]);
   });

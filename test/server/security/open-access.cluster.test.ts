@@ -115,7 +115,7 @@ test("a group with its own list does not open if a client's certificate could by
   await expect(host.createGroup({ id: 1, members })).rejects.toThrow(/could act as a node.*peerNames/);
 });
 
-test("a node warns of the unknown names in tls and serviceRoles, and refuses those in access", async () => {
+test("a node warns of the unknown names in tls and serviceRoles, and refuses those that would admit more callers", async () => {
   const { tls, access } = securityFiles();
   const logger = new RecordingLogger();
   const mistakes = { optionalClientCerts: true, cafile: "ca.crt", unset: undefined };
@@ -137,6 +137,12 @@ test("a node warns of the unknown names in tls and serviceRoles, and refuses tho
       /has raftnode.v1.DatabaseServce.*did you mean raftnode.v1.DatabaseService/,
     ].map((pattern) => expect.stringMatching(pattern)),
   );
+  const { caFile, ...withoutCa } = tls;
+  await expect(startShop({ tls: Object({ ...withoutCa, cafile: caFile }) })).rejects.toThrow(
+    "did you mean caFile",
+  );
+  const withPeerName = Object({ ...tls, peerName: ["node"] });
+  await expect(startShop({ tls: withPeerName, expose: undefined })).rejects.toThrow("did you mean peerNames");
   const misspelt = { anonymous: false, tokenFile: access.tokensFile };
   await expect(startShop({ access: misspelt })).rejects.toThrow("access.tokenFile is not an option");
 });

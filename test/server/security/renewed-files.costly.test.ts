@@ -234,8 +234,8 @@ test("after every reload, a node uses the newest valid files", async () => {
 test.each([
   { names: ["cert", "key"], usuallyMs: 10_000 },
   { names: ["ca"], usuallyMs: 10_000 },
-  { names: ["tokens"], usuallyMs: 2_000 },
-  { names: ["peerToken"], usuallyMs: 2_000 },
+  { names: ["tokens"], usuallyMs: 1_000 },
+  { names: ["peerToken"], usuallyMs: 1_000 },
 ] as const)("reloads $names automatically within the interval", async ({ names, usuallyMs }) => {
   const folder = new Folder();
   onTestFinished(() => folder.remove());

@@ -14,7 +14,7 @@ import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_p
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { RulesChanged } from "../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import type { AccessOptions } from "../../../src/server/security/access.js";
+import type { AccessOptions } from "../../../src/server/security/access-options.js";
 import { createToken, TokenTable, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { etcdAuth } from "../../../src/store/etcd/etcd-auth.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";

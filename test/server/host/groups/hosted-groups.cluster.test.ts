@@ -514,7 +514,7 @@ test("a host's metrics and status pages count its groups and list unhealthy ones
       'groups_stuck{cause="notApplying"} 0',
     ].map((line) => `raftnode_${line}`),
   );
-  const status = hostStatus(host, views);
+  const status = hostStatus(host, views, true);
   expect(status).toMatchObject({ id: 1n, clusterId: "hosted", groups: { running: 12, failed: 106 } });
   const unhealthy = "unhealthy" in status && Array.isArray(status.unhealthy) ? status.unhealthy : [];
   expect([unhealthy.length, unhealthy[0], unhealthy[7]]).toMatchObject([

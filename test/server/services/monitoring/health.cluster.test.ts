@@ -16,7 +16,7 @@ import {
 import type { NodeStatus } from "../../../../src/raft/runtime/status/status.js";
 import { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
-import type { AccessOptions } from "../../../../src/server/security/access.js";
+import type { AccessOptions } from "../../../../src/server/security/access-options.js";
 import { createToken, tokenLines } from "../../../../src/server/services/access/access-tokens.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { healthRoutes } from "../../../../src/server/services/monitoring/health-service.js";
