@@ -11,19 +11,36 @@ export interface WaitingWork {
   takeMessages(): readonly Message[];
 }
 
-/** The getters are own properties, so that a copy of the result has the work too. */
-export function lazyLightReady(commitIndex: LogIndex | undefined, work: WaitingWork): LightReady {
-  let entries: readonly Entry[] | undefined;
-  let messages: readonly Message[] | undefined;
-  return {
-    commitIndex,
-    get committedEntries() {
-      entries ??= work.takeEntries();
-      return entries;
-    },
-    get messages() {
-      messages ??= work.takeMessages();
-      return messages;
+export class LazyLightReady implements LightReady {
+  // The getters are own properties, so that a copy of the result has the work too. All instances share them, because getters in an
+  // object literal would double the cost of a sole voter's proposal.
+  static readonly #ENTRIES: PropertyDescriptor = {
+    enumerable: true,
+    get(this: LazyLightReady) {
+      this.#entries ??= this.#work.takeEntries();
+      return this.#entries;
     },
   };
+  static readonly #MESSAGES: PropertyDescriptor = {
+    enumerable: true,
+    get(this: LazyLightReady) {
+      this.#messages ??= this.#work.takeMessages();
+      return this.#messages;
+    },
+  };
+
+  declare readonly committedEntries: readonly Entry[];
+  declare readonly messages: readonly Message[];
+  readonly #work: WaitingWork;
+  #entries: readonly Entry[] | undefined;
+  #messages: readonly Message[] | undefined;
+
+  constructor(
+    readonly commitIndex: LogIndex | undefined,
+    work: WaitingWork,
+  ) {
+    this.#work = work;
+    Object.defineProperty(this, "committedEntries", LazyLightReady.#ENTRIES);
+    Object.defineProperty(this, "messages", LazyLightReady.#MESSAGES);
+  }
 }
