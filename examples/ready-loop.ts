@@ -100,9 +100,9 @@ function call(submit: (context: Uint8Array) => core.StepOutcome): Promise<string
   const callId = randomUUID();
   const outcome = submit(bytesOf(callId));
   if (!outcome.accepted) return Promise.reject(new Error(`refused: ${outcome.reason}`));
-  wake();
   return new Promise<string>((resolve, reject) => {
     callers.set(callId, resolve);
+    wake(); // It may respond at once.
     // A request can be lost without notice, and a command may still be applied later.
     setTimeout(() => reject(new Error("no response: the outcome is unknown")), TIMEOUT_MS);
   }).finally(() => callers.delete(callId));

@@ -22,12 +22,12 @@ import type { TestProcess } from "../support/test-process.js";
 const headers = { "raft-cluster-id": "map" };
 
 interface Example {
-  /** Nodes 1 to 3 are the first voters. A later node is told only its own address. */
+  /** A node that is not one of the first voters is told only its own address. */
   start(id: number): TestProcess;
   addressOf(id: number): string;
 }
 
-async function installExample(): Promise<Example> {
+async function installExample(voters = [1, 2, 3]): Promise<Example> {
   const cwd = temporaryFolder();
   symlinkSync(join(PROJECT_ROOT, "node_modules"), join(cwd, "node_modules"), "junction");
   const dist = (path: string): string => join(PROJECT_ROOT, "dist", path);
@@ -45,7 +45,7 @@ async function installExample(): Promise<Example> {
   const addressOf = (id: number): string => `127.0.0.1:${ports[id - 1]}`;
   const memberOf = (id: number): string => `${id}=${addressOf(id)}`;
   const start = (id: number): TestProcess => {
-    const firstVoters = id <= 3 ? [[1, 2, 3].map(memberOf).join()] : [];
+    const firstVoters = voters.includes(id) ? [voters.map(memberOf).join()] : [];
     return startProcess(["ready-loop.mjs", memberOf(id), ...firstVoters], { cwd, stdin: true });
   };
   return { start, addressOf };
@@ -100,6 +100,16 @@ test("an own Ready loop responds to commands, and a node that is behind reads th
   const behind = start(3);
   await type(behind, "get a", "get a: 1");
   expect(behind.stdout).not.toContain("not found");
+});
+
+test("a sole voter responds to a read, which needs no messages", async () => {
+  const { start } = await installExample([1]);
+  const node = start(1);
+  await type(node, "set a 1", "set a 1: replaced 1");
+  await type(node, "get a", "get a: 1");
+  // A read is lost only with a message or the leadership, so a single one must get its response.
+  node.child.stdin?.write("get b\n");
+  await node.says(/get b: not found/);
 });
 
 test("a joint change ends, and a node that has missed it answers the new member", async () => {
