@@ -11,7 +11,6 @@ import {
 } from "../../gen/eraftpb_pb.js";
 import { decodeConfChange, leavesJoint, toConfChange } from "./confchange/conf-change.js";
 import { InvariantViolation } from "./errors.js";
-import { Fifo } from "./fifo.js";
 import { entriesSize, snapshotPosition } from "./messages.js";
 import { applyConfChange } from "./raft/membership/membership.js";
 import { OvertakenChanges } from "./raft/membership/overtaken-changes.js";
@@ -28,7 +27,7 @@ interface Batch {
 export class ApplyQueue {
   readonly #raft: RaftState;
   /** The batches that count against the apply budget, oldest first. Stays empty if there is no limit. */
-  readonly #applying = new Fifo<Batch>();
+  readonly #applying: Batch[] = [];
   #applyingBytes = 0;
   /** The number of membership changes that were handed out, and not passed to `applyConfChange`. */
   #openChanges = 0;
@@ -137,9 +136,9 @@ export class ApplyQueue {
     }
     applied(this.#raft, index);
     if (this.#overtaken !== undefined && index >= log.restored) this.#overtaken = undefined;
-    for (let first = this.#applying.at(0); first && first.lastIndex <= index; first = this.#applying.at(0)) {
+    for (let first = this.#applying[0]; first && first.lastIndex <= index; first = this.#applying[0]) {
       this.#applyingBytes -= first.bytes;
-      this.#applying.dropFirst(1);
+      this.#applying.shift();
     }
   }
 
