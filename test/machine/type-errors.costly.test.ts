@@ -98,6 +98,33 @@ test("the compiler says what is wrong with a definition", () => {
   ]);
 });
 
+test("the compiler refuses an undefined prefix, and an index that would hide rows", () => {
+  const errors = compilerErrors(`
+    declare const scope: string | undefined;
+    const keys = table<string, { tenant: string; usedAt?: Date }>();
+    keys.index("sparse", ["usedAt", "tenant"]).index("byUse", ["tenant", "usedAt"], { nulls: "first" });
+    keys.index("byUse", ["tenant", "usedAt"]);
+    table<string, { tenant: string; usedAt: Date } | { tenant: string }>().index("byUse", ["tenant", "usedAt"]);
+    defineDatabase({
+      tables: { keys, counts: table<number, number>() },
+      commands: { clear: { apply: ({ keys }) => keys.deleteBatch({ prefix: scope }) } },
+      queries: {
+        page: ({ keys }) => [...keys.range({ start: scope, ...(scope !== undefined && { prefix: scope }) })],
+        either: (tables, name: "keys" | "counts") => tables[name].count({ limit: 1 }),
+        mine: ({ keys }) => [...keys.range({ prefix: scope })],
+        misspelt: ({ keys }) => [...keys.range({ prefx: "a", limit: 1 })],
+      },
+    });
+  `);
+  expect(errors).toEqual([
+    expect.stringContaining("a later field can be null or missing"),
+    expect.stringContaining("a later field can be null or missing"),
+    expect.stringContaining("'undefined' is not assignable"),
+    expect.stringContaining("'undefined' is not assignable"),
+    expect.stringContaining("'prefx' does not exist"),
+  ]);
+});
+
 test("the compiler names the wrong option of a node, for either kind of machine", () => {
   const errors = compilerErrors(`
     const machine = defineDatabase({ tables: {}, commands: { register: { apply() {} } } });

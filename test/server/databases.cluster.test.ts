@@ -186,7 +186,7 @@ describe.each([
     expect(await doctor()).not.toContain("earlier definitions");
   });
 
-  test("the tools follow a unique index that waits for a member, pauses at two rows, and is corrected", async () => {
+  test("the tools follow a unique index that pauses at two rows while a member is down, and is corrected", async () => {
     const nodes = await nodesOf(3);
     const tables = { jobs: plain.jobs.index("byQueue", ["queue"], { unique: true }) };
     const remove = { input: z.string(), apply: ({ jobs }: Jobs, key: string) => jobs.delete(key) };
@@ -196,11 +196,6 @@ describe.each([
 
     await nodes.stop(3);
     const [{ replicas, metrics }] = await Promise.all([start(nodes, 1, unique), start(nodes, 2, unique)]);
-    await expect
-      .poll(() => nodes.output("doctor"))
-      .toMatch(/^warning .*unique: waiting.*every member responds/m);
-
-    await start(nodes, 3, unique);
     await expect
       .poll(() => nodes.output("doctor"))
       .toMatch(/^warning .*unique: paused.*row b .*same values as row a/m);

@@ -48,7 +48,7 @@ export interface StateBackend<State> {
 
   /** Lets a migration change a state that nothing else uses yet, without proxies. Absent if `state` itself can be changed. */
   rewrite?(change: (state: unknown) => Work<void>): Work<void>;
-  /** Returns a copy that user code may keep or change. Absent if `state` copies each value that is read. */
+  /** Returns the state as a migration reads it, whose code may keep or change what it reads. Default: `state`. */
   copyState?(): Work<unknown>;
 
   /** Absent if the state always begins empty. */

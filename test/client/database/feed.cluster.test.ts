@@ -7,7 +7,6 @@ import { connectDatabase as connectPage } from "../../../src/client/cluster/brow
 import { DatabaseService } from "../../../src/gen/service_pb.js";
 import { NO_LEADER, toConnectError } from "../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
-import { SILENT } from "../../../src/raft/runtime/options.js";
 import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";
 import { refusalOf, transportTo } from "../../support/calls.js";
 import { collect } from "../../support/iteration.js";
@@ -160,28 +159,23 @@ describe("the tables of a feed", () => {
     return () => warn.mock.calls.filter(([message]) => String(message).includes(word));
   }
 
-  test.each(["replica", "db"] as const)(
-    "can be selected on a %s, which warns once of a prefix",
-    async (side) => {
-      const warnings = warningsAbout("no option prefix");
-      const started = await startShop({
-        logger: { ...SILENT, warn: (_, message) => process.emitWarning(message, "RaftNodeWarning") },
-      });
-      const { commands, node } = started.replica;
-      await commands.note("a");
-      await commands.add(TEA);
-      await commands.note("b");
-      const range = { after: 0n, until: node.commit, prefix: "x" };
-      const changesOf = async (tables: string[]) =>
-        collect<unknown>(started[side].changes({ ...range, tables }));
-      expect(await changesOf(["stock"])).toMatchObject([{ command: "add", rows: [{ table: "stock" }] }]);
-      await expect(changesOf(["stok"])).rejects.toThrow("stok");
-      await expect(changesOf([])).rejects.toThrow("one or more tables");
-      expect(await changesOf(Object(new Set(["stock"])))).toHaveLength(3);
-      expect(warningsAbout("unless it is a list")()).toHaveLength(1);
-      expect(warnings()).toHaveLength(1);
-    },
-  );
+  test.each(["replica", "db"] as const)("can be selected on a %s, and in no other way", async (side) => {
+    const started = await startShop();
+    const { commands, node } = started.replica;
+    await commands.note("a");
+    await commands.add(TEA);
+    await commands.note("b");
+    const changesOf = async (options: object) =>
+      collect<unknown>(started[side].changes({ after: 0n, until: node.commit, ...options }));
+    expect(await changesOf({ tables: ["stock"] })).toMatchObject([
+      { command: "add", rows: [{ table: "stock" }] },
+    ]);
+    await expect(changesOf({ tables: ["stok"] })).rejects.toThrow("stok");
+    for (const tables of [[], "stock", new Set(["stock"])])
+      await expect(changesOf({ tables })).rejects.toThrow("one or more tables");
+    for (const name of ["prefix", "table"])
+      await expect(changesOf({ [name]: "stock" })).rejects.toThrow(`no option ${name}`);
+  });
 
   test("decide which node serves it", async () => {
     const members = await addressesFor(2);

@@ -39,6 +39,12 @@ const inIndex =
   (...args: unknown[]) =>
   (rows: Rows) =>
     Object(rows.index("byTime")).deleteBatch(...args);
+const deleteIn = (range: object) => (rows: Rows) => {
+  for (const [key] of [...rows.range(range)]) rows.delete(key);
+};
+const deleteInIndex = (range: object) => (rows: Rows) => {
+  for (const [key] of rows.index("byTime").range(range)) rows.delete(key);
+};
 const putHash = (key: number, hash: unknown) => (rows: Rows) => rows.put(key, Object({ hash }));
 
 test.each<[string, TableKey[], (rows: Rows) => unknown, RegExp]>([
@@ -57,6 +63,25 @@ test.each<[string, TableKey[], (rows: Rows) => unknown, RegExp]>([
   ["a start without its prefix", ["b1"], inTable({ prefix: "b", start: "2" }), /does not begin/],
   ["an end of several values without a prefix", TUPLES, inTable({ end: [1, 2] }), /no prefix/],
   ["a start of several values without a prefix", TUPLES, inTable({ start: [1, 2] }), /no prefix/],
+  ["a loop up to an undefined end", NUMBERS, deleteIn({ end: undefined }), /end is undefined/],
+  [
+    "a loop down to an undefined start",
+    NUMBERS,
+    deleteInIndex({ start: undefined, reverse: true }),
+    /with reverse/,
+  ],
+  [
+    "a range with an undefined prefix",
+    NUMBERS,
+    deleteIn({ prefix: undefined }),
+    /range has an undefined prefix/,
+  ],
+  [
+    "a count with an undefined prefix",
+    NUMBERS,
+    (rows) => rows.count(Object({ prefix: undefined })),
+    /count has an undefined prefix/,
+  ],
   ["bytes in a unique field", [], putHash(1, Buffer.of(1)), /byHash .* field hash/],
   ["NaN in a unique field", [], putHash(1, Number.NaN), /byHash .* field hash/],
 ])("%s fails without effect, even if the handler catches the error", async (_, keys, mistake, message) => {
@@ -88,6 +113,21 @@ test.each<[string, TableKey[], (rows: Rows) => unknown, number]>([
 ])("deleteBatch accepts %s", async (_, keys, handler, deleted) => {
   const { run } = await start(keys);
   expect(await run(handler)).toBe(deleted);
+});
+
+test.each<[string, (rows: Rows) => unknown, number]>([
+  ["delete its first page", deleteIn({ start: undefined, limit: 2 }), 1],
+  ["delete its last page", deleteInIndex({ end: undefined, reverse: true, limit: 2 }), 1],
+  [
+    "delete a row that an open range has not yielded",
+    (rows) => [[...rows.range({ end: undefined, limit: 1 })], rows.delete(3)],
+    2,
+  ],
+])("a handler may %s", async (_, handler, left) => {
+  const { run, count } = await start(NUMBERS);
+  await run((rows) => [...rows.range({ end: undefined })].length);
+  await run(handler);
+  expect(await count()).toBe(left);
 });
 
 test("a batch in a test cluster deletes 100 of 150 rows", async () => {

@@ -179,8 +179,19 @@ describe("a countdown", () => {
   test.each([
     [{ ttlMs: 999 }, "ttlMs"],
     [{ ttlMs: "10000" }, "ttlMs"],
-    [{ epoch: undefined }, "epoch"],
     [{ epoch: 1.5 }, "epoch"],
+    [{ epoch: "1" }, "epoch"],
+  ])("must be able to expire, so a write with %o fails", async (fields, field) => {
+    const { follower, epoch } = await start();
+    for (const name of ["w1", "w2"])
+      await expect(follower.commands.join({ name, epoch, ...fields })).rejects.toThrow(
+        `needs the field ${field}`,
+      );
+  });
+
+  test.each([
+    [{ ttlMs: Number.POSITIVE_INFINITY }, "ttlMs"],
+    [{ epoch: undefined }, "epoch"],
   ])("does not exist for a row with %o, and hold says why", async (fields, field) => {
     const { follower, epoch, wait } = await start();
     await follower.commands.join({ name: "w1", epoch, ...fields });

@@ -22,6 +22,7 @@ import type { KeyPart } from "../../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { Logger } from "../../../src/raft/runtime/ports.js";
 import { rowChecksum } from "../../../src/raft/storage/state/row-checksum.js";
+import { testCluster } from "../../../src/testing.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { applyEntry, copyState, inChunks, snapshotOf, standalone } from "../support.js";
@@ -59,6 +60,10 @@ const machine = defineDurableMachine({
       apply({ items }, start) {
         for (const [key] of items.range({ start })) items.delete(key);
       },
+    },
+    count: {
+      input: z.custom<{ options: TableRangeOptions<number> }>(),
+      apply: ({ items }, { options }) => [...items.range(options)].length,
     },
     shift: {
       apply({ items }) {
@@ -261,18 +266,45 @@ test.each<[unknown, string]>([
   ["ada/", "got a string"],
   [["ada"], "got an array"],
   [{ prefx: 1 }, 'no option "prefx"'],
-])("range(%j) yields the whole table, and warns once", async (options, problem) => {
-  const warn = vi.fn<Logger["warn"]>();
-  const { commands, queries } = await standalone(machine, { logger: { ...SILENT, warn } });
-  await commands.fill(2);
-  await queries.range({ prefix: undefined, start: 0, end: 1, reverse: true, limit: 1 });
-  expect(warn).not.toHaveBeenCalled();
-  for (let call = 0; call < 2; call += 1)
-    expect(await Reflect.apply(queries.range, undefined, [options])).toHaveLength(2);
-  expect(warn).toHaveBeenCalledExactlyOnceWith(
-    { table: "items", needsAction: true },
-    expect.stringContaining(problem),
-  );
+  [{ prefix: undefined }, "undefined prefix"],
+])(
+  "range(%o) fails in a query, and warns once in a handler, whose log must replay",
+  async (options, problem) => {
+    const warn = vi.fn<Logger["warn"]>();
+    const { commands, queries } = await standalone(machine, { logger: { ...SILENT, warn } });
+    await commands.fill(2);
+    await queries.range({ start: undefined, end: 1, reverse: true, limit: 1 });
+    await expect(Reflect.apply(queries.range, undefined, [options])).rejects.toThrow(problem);
+    expect(warn).not.toHaveBeenCalled();
+    for (let call = 0; call < 2; call += 1) expect(await commands.count(Object({ options }))).toBe(2);
+    expect(warn).toHaveBeenCalledExactlyOnceWith(
+      { table: "items", needsAction: true },
+      expect.stringContaining(problem),
+    );
+  },
+);
+
+test("a migration reads a mistaken range as it did when its entry was written", async () => {
+  const tables = { items: table<string, number>() };
+  const upgradeFrom = defineDurableMachine({
+    tables,
+    commands: { add: { apply: ({ items }) => items.put("a", 1) } },
+  });
+  const counted = defineDurableMachine({
+    previous: upgradeFrom,
+    tables,
+    migrate: ({ items }, old) => items.put("count", [...old.items.range(Object({ prefx: "b" }))].length),
+    commands: {},
+    queries: { count: ({ items }) => items.get("count") },
+  });
+  await using cluster = await testCluster({ machine: counted, upgradeFrom, size: 1, logger: SILENT });
+  await Object(cluster.node(1).commands).add();
+  expect(await (await cluster.upgrade(1)).queries.count()).toBe(1);
+});
+
+test("the feed of a machine that is no database refuses to select tables", async () => {
+  const replica = await standalone(machine);
+  expect(() => replica.changes({ tables: ["items"] })).toThrow("needs a machine from defineDatabase");
 });
 
 test("the file reuses its pages after lmdb has thrown in a scan", async () => {

@@ -363,6 +363,8 @@ test("a doubtful selection or option is refused", async () => {
     [{ items: { index: undefined } }, "items.index is or contains undefined"],
     [{ items: { key: undefined } }, "items.key is or contains undefined"],
     [{ items: { end: null } }, "contains null"],
+    [{ items: { start: ["a", 1] } }, "several values in its start but no prefix"],
+    [{ items: { end: ["a", 1] } }, "several values in its end but no prefix"],
     [{ items: undefined }, "items must be an object"],
     [{ items: ["a"] }, "items must be an object"],
     [{ items: new Map([["prefix", ["a"]]]) }, "items must be an object"],

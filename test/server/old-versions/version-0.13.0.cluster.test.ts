@@ -87,9 +87,24 @@ const database = defineDatabase({
     users: untyped.index("byEmail", ["email"], { unique: true }),
     workers: untyped,
   },
-  commands: { deposit: { input, apply: deposit } },
+  commands: {
+    deposit: { input, apply: deposit },
+    edit: {
+      input: z.tuple([tableName, z.string(), z.looseObject({})]),
+      apply: (tables, [name, key, fields]) =>
+        tables[name].put(key, { ...Object(tables[name].get(key)), ...fields }),
+    },
+    remove: {
+      input: z.tuple([tableName, z.string()]),
+      apply: (tables, [name, key]) => tables[name].delete(key),
+    },
+  },
   queries: {
     balance: ({ balances }, name: string) => balances.get(name),
+    indexed: ({ tasks, cars, keys, users }) =>
+      [tasks.index("byDue"), cars.index("byConstructor"), keys.index("byHash"), users.index("byEmail")].map(
+        (index) => index.count(),
+      ),
     rows: (tables, name: z.infer<typeof tableName>) => Object.fromEntries(tables[name].range()),
   },
   leases: { workers: { ttlMs: 86_400_000 } },
@@ -146,6 +161,29 @@ describe.each([
     const replica = await openDatabase();
     await expectDeposits(replica);
     for (const name of tableName.options) expect(await replica.queries.rows(name)).toEqual(OLD_ROWS[name]);
+  });
+
+  test("has rows that can be edited, corrected and deleted, although a new one like them is refused", async () => {
+    const { commands, queries } = await openDatabase();
+    const rows = tableName.options.flatMap((name) =>
+      Object.entries(OLD_ROWS[name]).map(([key, row]) => ({ name, key, row })),
+    );
+    for (const { name, key, row } of rows) {
+      await commands.edit([name, key, { note: "edited" }]);
+      if (name !== "cars" && key !== "listed" && key !== "valid")
+        await expect(commands.edit([name, "new", row]), `${name} ${key}`).rejects.toThrow();
+    }
+    expect(await queries.indexed()).toEqual([1, 1, 0, 2]);
+    for (const { name, key } of rows)
+      await commands.edit([
+        name,
+        key,
+        { dueAt: 2, constructor: key, hash: key, email: key, epoch: 9n, ttlMs: 86_400_000 },
+      ]);
+    expect(await queries.indexed()).toEqual([5, 2, 2, 2]);
+    const reopened = await openDatabase();
+    for (const { name, key } of rows) expect(await reopened.commands.remove([name, key])).toBe(true);
+    expect(await reopened.queries.indexed()).toEqual([0, 0, 0, 0]);
   });
 
   test("keeps the rows and the idempotency keys of many groups", async () => {

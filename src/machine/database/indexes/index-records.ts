@@ -84,11 +84,9 @@ export function positionOfRecord(index: Index, [rowKey, text]: StateRecord): str
   return positionOf(index, rowKey.slice(tablePrefix(index.table).length), decodeValue(text));
 }
 
-/** Whether several rows have these encoded values. It is false for values that are cut, because it reads no row. */
-export function hasSeveralRows(records: Pick<Records, "range">, index: Index, values: string): boolean {
-  if (values.length > MAX_POSITION_BYTES) return false;
-  const start = indexPrefix(index) + values;
-  const [, second] = records.range({ start, end: start + AFTER_PREFIX });
+/** Whether several rows have these encoded values. */
+export function hasSeveralRows(records: Records, index: Index, values: string): boolean {
+  const [, second] = rowsInIndex(records, index, { start: values, end: values + AFTER_PREFIX }, undefined);
   return second !== undefined;
 }
 

@@ -36,8 +36,10 @@ const write = {
 };
 const user = (email: string | null): User => ({ tenant: "t", email });
 
+/** It also accepts options without `nulls`, which only JavaScript can pass for these fields. */
 function tablesWith<const Options extends IndexOptions>(options: Options) {
-  return { users: plain.users.index("byEmail", ["tenant", "email"], options) };
+  const fields = Object(["tenant", "email"]);
+  return { users: plain.users.index<"byEmail", ["tenant", "email"], Options>("byEmail", fields, options) };
 }
 
 const tables = tablesWith({ unique: true, nulls: "omit" });
@@ -159,11 +161,11 @@ describe("a unique index", () => {
     },
   );
 
-  test("whose fields have changed rejects only what violates both, until the new one holds", async () => {
-    const users = plain.users.index("byEmail", ["team", "email"], { unique: true });
+  test("whose fields have changed rejects new duplicates while its build is paused", async () => {
+    const users = plain.users.index("byEmail", ["team", "email"], { unique: true, nulls: "omit" });
     const machine = defineDatabase({ tables: { users }, commands: { write } });
     await using cluster = await testCluster({ machine, upgradeFrom: unique, size: 1, logger: SILENT });
-    // The first two rows pause the build, and the ordered index cannot compare such long values.
+    // The first two rows pause the build, and the records of the ordered index do not hold such long values.
     const row = (email: string, tenant = "t", team = "x"): User => ({
       tenant,
       team,
@@ -210,24 +212,14 @@ describe("a unique index", () => {
   });
 });
 
-test("the format waits for an older or silent member with a warning, while commands continue", async () => {
-  const { warnings, logger } = recorder();
-  const { commands, world, stateMachine } = await standalone(unique, { logger });
-  await commands.write({ 1: user("a") });
-  Object.assign(world, { format: 6, clocks: [world.timeMs, undefined] });
-  await expect
-    .poll(() => warnings)
-    .toEqual(["before 0.7.0", "does not respond"].map((text) => expect.stringContaining(text)));
-  expect(stateMachine.ledger.format).toBe(5);
-  world.clocks = undefined;
-  await expect.poll(() => stateMachine.ledger.format).toBe(6);
-});
-
-test("a new database does not wait for a silent member", async () => {
-  const { commands, world, stateMachine } = await standalone(unique, { logger: SILENT });
-  Object.assign(world, { format: 6, clocks: [world.timeMs, undefined] });
-  await expect.poll(() => stateMachine.ledger.format).toBe(6);
-  await expect(commands.write({ 1: user("a"), 2: user("a") })).rejects.toMatchObject(VIOLATION);
+test("a unique index holds while a member is silent", async () => {
+  await using cluster = await testCluster({ machine: unique, upgradeFrom: ordinary, logger: SILENT });
+  await cluster.node(1).commands.write({ 1: user("a") });
+  cluster.crash(3);
+  await cluster.upgrade(1);
+  const { commands } = await cluster.upgrade(2);
+  await expect(commands.write({ 2: user("a") })).rejects.toMatchObject(VIOLATION);
+  await commands.write({ 2: user("b") });
 });
 
 test("a function that is generic in its tables sees only the rejections of its handlers", async () => {

@@ -120,12 +120,16 @@ function machineOf({ indexes, hasBackfill }: Release, suspects: Set<number>) {
         input: z.custom<Sweep & { call: number }>(),
         apply(tables, { call, at, reverse, writes }) {
           const index = indexes[at] ?? TABLE;
+          const seen = new Set<string>();
           const rowsAfter = (after?: Row): Row[] =>
-            select([...tables.items.range()], index, { reverse, after });
+            select([...tables.items.range()], index, { reverse, after }).filter(
+              ([key]) => !seen.has(idOf(key)),
+            );
           let [expected] = rowsAfter();
           const remaining = [...writes];
           for (const row of sourceOf(tables, index).range({ reverse })) {
             assert.deepEqual(row, expected);
+            seen.add(idOf(row[0]));
             const next = remaining.shift();
             if (next !== undefined) write(tables, next);
             [expected] = rowsAfter(row);

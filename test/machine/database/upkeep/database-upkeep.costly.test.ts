@@ -80,6 +80,29 @@ test("a reader of a new index waits for all of it, and a leader that does not kn
   expect(await reader.queries.keysIn("q7")).toEqual([8, 3607, 2707, 1807]);
 });
 
+test("a new value waits for the build of a unique index, and an edit does not", async () => {
+  const tables = { jobs: plain.jobs.index("byDue", ["due"], { unique: true }) };
+  const machine = defineDatabase({ tables, commands: { write } });
+  await using cluster = await testCluster({ machine, upgradeFrom: withoutIndex });
+  const { id, commands, machine: onLeader } = await cluster.leader();
+  await commands.write(manyJobs);
+  const [key, job] = manyJobs.at(-1) ?? expect.fail();
+  let results: Promise<readonly unknown[]> | undefined;
+  let visitsDuringBuild: number | undefined;
+  onLeader.database?.watch(() => {
+    if (onLeader.database?.catalog.indexes[0]?.state !== "building") return;
+    visitsDuringBuild = onLeader.state.jobs.get(key)?.visits;
+    results ??= Promise.all([
+      commands.write([[-1, job]]).catch((error: unknown) => error),
+      commands.write([[key, { ...job, visits: 1 }]]),
+    ]);
+  });
+  await cluster.upgrade((id % 3n) + 1n);
+  await cluster.until(() => results !== undefined);
+  expect(await results).toMatchObject([{ code: "alreadyExists" }, undefined]);
+  expect(visitsDuringBuild).toBe(1);
+});
+
 test("an index is removed once no member declares it, and a command waits while it is built again", async () => {
   await using cluster = await testCluster({ machine: withoutIndex, upgradeFrom: withIndex });
   const indexes = () => cluster.node(3).machine.database?.catalog.indexes.map(({ state }) => state);
@@ -164,18 +187,18 @@ test.each([
 test.each([
   ["is unchanged", 2],
   ["has moved", 9],
-])("a page follows a row that has travelled as JSON and %s, with a warning", async (_, dueMs) => {
-  const { warnings, logger } = recorder();
-  await using cluster = await testCluster({ machine: withIndex, size: 1, logger });
+  ["is deleted", undefined],
+])("a page follows a row that has travelled as JSON and %s", async (_, dueMs) => {
+  await using cluster = await testCluster({ machine: withIndex, size: 1 });
   const { commands, queries, machine } = await cluster.leader();
   const rowOf = (key: number, ms = key): [number, Job] => [key, Object({ queue: "a", due: new Date(ms) })];
   await commands.write([rowOf(1), rowOf(2, dueMs), rowOf(3), [4, Object({ queue: "b", due: "later" })]]);
+  if (dueMs === undefined) await commands.write([[2, null]]);
   await queries.keysIn("a");
   const after: [number, Job] = JSON.parse(JSON.stringify(rowOf(2)));
   const index = machine.state.jobs.index("byQueue");
   expect([...index.range({ after, limit: 1 })]).toEqual([rowOf(3)]);
   expect([...index.range({ after, reverse: true })]).toEqual([rowOf(1)]);
-  expect(warnings).toEqual([expect.stringContaining("convert it back to a Date")]);
 });
 
 type Jobs = DatabaseTransaction<typeof indexed>["jobs"];
@@ -187,35 +210,30 @@ const postpone = (jobs: Jobs, rows: Iterable<[number, Job]>): void => {
 describe.each([1, 3_000])("with indexed values of %i bytes", (length) => {
   const queue = "q".repeat(length);
   const all = (jobs: Jobs) => jobs.index("byQueue").range();
-  test.each<[string, (jobs: Jobs) => void, number[], number]>([
-    ["moves rows ahead meets them again, and warns once", (jobs) => postpone(jobs, all(jobs)), [20, 21], 1],
-    ["is collected first changes each row once", (jobs) => postpone(jobs, [...all(jobs)]), [10, 11], 0],
+  test.each<[string, (jobs: Jobs) => void, number[]]>([
+    ["moves rows ahead changes each row once", (jobs) => postpone(jobs, all(jobs)), [10, 11]],
     [
-      "inserts rows ahead meets them, and does not warn",
+      "inserts rows ahead meets them",
       (jobs) => {
         for (const [key, { due }] of all(jobs)) if (due < 4) jobs.put(key + 2, { queue, due: due + 2 });
       },
       [0, 1, 2, 3, 4, 5],
-      0,
     ],
     [
-      "changes a row ahead without moving it does not warn",
+      "moves a row that it has yet to yield meets it at its new place",
       (jobs) => {
-        for (const [key] of all(jobs)) jobs.put(1, { queue, due: 1, visits: key });
+        for (const [key, { due }] of all(jobs)) jobs.put(1, { queue, due: key === 0 ? 5 : due + 10 });
       },
-      [0, 1],
-      0,
+      [0, 15],
     ],
-  ])("a range that %s", async (_, update, dues, count) => {
-    const { warnings, logger } = recorder();
+  ])("a range that %s", async (_, update, dues) => {
     const commands = { write, update: { apply: ({ jobs }: { jobs: Jobs }) => update(jobs) } };
     const machine = defineDatabase({ tables: indexed, commands });
-    await using cluster = await testCluster({ machine, size: 1, logger });
+    await using cluster = await testCluster({ machine, size: 1 });
     const node = await cluster.leader();
     await node.commands.write([0, 1].map((due) => [due, { queue, due }]));
     await node.commands.update();
     expect(Array.from(node.state.jobs.range(), ([, { due }]) => due)).toEqual(dues);
-    expect(warnings).toEqual(Array(count).fill(expect.stringContaining("index byQueue")));
   });
 });
 
