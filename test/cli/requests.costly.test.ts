@@ -55,6 +55,7 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
   "delete --prefix k --if-unchanged-since 0": [
     { DeleteRange: { range: { prefix: "k" }, ifUnchangedSince: "0" } },
   ],
+  "delete --all": [{ DeleteRange: { range: { prefix: "" } } }],
   "delete --prefix k": [{ DeleteRange: { range: { prefix: "k" } } }],
   "delete --prefix k --if-unchanged-since 5": [
     { DeleteRange: { range: { prefix: "k" }, ifUnchangedSince: "5" } },

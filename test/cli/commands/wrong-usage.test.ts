@@ -26,6 +26,8 @@ const MISTAKES: Readonly<Record<string, RegExp>> = {
   "put k v --if-absent --if-mod-revision 7": CONFLICT,
   delete: /specify what to delete/,
   "delete --prefix": /specify the prefix,/,
+  "delete --prefix ''": /the prefix is empty: pass --all/,
+  "delete --all a": /takes no key/,
   "delete --prefix --in-parts": /specify the prefix,/,
   "delete k --from a": ONE_SELECTION,
   "delete --prefix k --to b": ONE_SELECTION,

@@ -218,7 +218,12 @@ test("an import stops at a bad or conflicting row, with all rows before it impor
     /0 created, 1 replaced, 702 unch/,
   );
   expect((await node.queries.all()).at(-1)).toEqual([701, { id: 701, name: "other" }]);
-  expect((await importRows('{"id":"7"}')).stderr).toMatch(/^warning: "7" has another type/);
+  expect(await importRows('{"id":7}\n{"id":"7"}')).toMatchObject({
+    status: ExitStatus.failed,
+    stderr: expect.stringMatching(/line 2: "7" has another type.*--mixed-keys/),
+  });
+  expect((await importRows('{"id":"7"}', "--key id --mixed-keys")).stdout).toMatch(/1 created/);
+  expect((await importRows('{"id":"7"}\n{"id":"8"}')).stdout).toMatch(/1 created, 0 replaced, 1 unchanged/);
   expect((await importRows("")).stderr).toMatch(/^warning: the input has no rows/);
   writeFileSync("input", lines(1));
   expect((await run(`table import user input --key id ${cluster}`)).stderr).toMatch(
@@ -263,7 +268,7 @@ test("an import is not called safe to repeat if the correction changes the type 
   const mustDelete = /^(?!.*safe to repeat).* 2 rows imported.*delete them/;
   for (const [text, flags, message] of [
     [`${lines(2)}{"id":${large}}`, "--key id", mustDelete],
-    [`${lines(2, { a: 1 })}{"a":1,"id":${large}}`, "--key a,id", mustDelete],
+    [`${lines(2, { a: 1 })}{"a":1,"id":${large}}`, "--key a,id --mixed-keys", mustDelete],
     [`{"key":5,"value":0}{"key":6,"value":0}{"key":${large},"value":0}`, "--replace", mustDelete],
     [`${lines(2)}{"id":2,"n":${large}}`, "--key id", /safe to repeat the import$/],
     [`{"id":${large}}`, "--key id", /Nothing was imported$/],

@@ -113,17 +113,19 @@ test("doubled backslashes need no option once a row has shown that they are JSON
   expect((await read(ambiguous, { escapes: "json" })).rows).toEqual([["2", ambiguous]]);
 });
 
-test("exact numbers pass, and the first rounded fraction causes a warning", async () => {
+test("exact numbers pass, and a fraction that would be rounded stops the import unless it may be", async () => {
   const exact = '{"id":1,"n":[9007199254740992,1.50000000000000000,1E+30,0.0e5],"s":"9007199254740993"}';
   const third = '{"id":2,"n":0.33333333333333333333}';
-  const { rows, notes } = await read([exact, third, third].join("\n"));
+  const file = [exact, third, third].join("\n");
+  const { rows, notes } = await read(file);
   expect([rows.length, notes]).toEqual([
-    3,
-    [expect.stringMatching(/^line 2: 0.3{20} is stored as 0.3{16},/)],
+    1,
+    [expect.stringMatching(/^line 2: 0.3{20} would be stored as 0.3{16}: pass --round/)],
   ]);
+  expect((await read(file, { round: true })).rows).toHaveLength(3);
 });
 
-test("a double that is printed with extra digits passes without a warning", async () => {
+test("a double that is printed with extra digits passes", async () => {
   // sqlite3 3.40 prints the first five, whose last digits are wrong.
   const printed = [
     ["1029999999999999999.9", 1.03e18],
@@ -142,9 +144,11 @@ test("a double that is printed with extra digits passes without a warning", asyn
 });
 
 test.each(["1e-400", "0.12345678901234567890", "90071992547409.93"])(
-  "the fraction %s causes a warning",
+  "the fraction %s is refused",
   async (literal) => {
-    expect((await read(`{"id":1,"n":${literal}}`)).notes).toEqual([expect.stringMatching(/is stored as/)]);
+    expect((await read(`{"id":1,"n":${literal}}`)).notes).toEqual([
+      expect.stringMatching(/would be stored as/),
+    ]);
   },
 );
 
@@ -155,6 +159,17 @@ test("only rows as export writes them may have doubled backslashes without an op
     expect((await read(other, EXPORT)).notes).toEqual([expect.stringMatching(/--escapes copy/)]);
     expect((await read(`{"key":0,"value":"\\n"}\n${other}`, EXPORT)).notes).toEqual([]);
   }
+});
+
+test("an object that looks like columns is a row if another follows, it is in an array, or a flag says so", async () => {
+  const row = '{"id":[1,2],"size":[3,4]}';
+  expect(await read(row)).toEqual({ rows: [], notes: [expect.stringContaining("--one-row")] });
+  const accepted = [read(`${row}\n${row}`), read(`[${row}]`), read(row, { oneRow: true })];
+  expect((await Promise.all(accepted)).map(({ rows, notes }) => [rows.length, ...notes])).toEqual([
+    [2],
+    [1],
+    [1],
+  ]);
 });
 
 test("a tuple as the key is not taken for a column", async () => {

@@ -23,7 +23,7 @@ test.each([
   ["sqlite3", {}, PLAIN],
   ["pandas-records", {}, PLAIN],
   ["psql-tagged", EXPORT, TAGGED],
-])("the output of %s is imported without a warning", async (name, options, expected) => {
+])("the output of %s is imported", async (name, options, expected) => {
   const { rows, notes } = await read(fixture(name), options);
   expect([rows.map((row) => row.map(decodeValue)), notes]).toEqual([expected, []]);
 });
@@ -43,7 +43,7 @@ test.each([
 });
 
 test.each([
-  ["pandas-lists", "id", 1, /columns.*orient="records"/],
+  ["pandas-lists", "id", 0, /columns.*orient="records"/],
   ["pandas-columns", "id", 0, /columns.*orient="records"/],
   ["copy-csv", "id", 0, /CSV.*`sqlite3 /],
   ["mongoexport", "_id", 0, /mongoexport.*`perl /],

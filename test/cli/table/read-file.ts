@@ -1,4 +1,4 @@
-// Reads a file as `table import` does, and collects its rows, its warnings and its error.
+// Reads a file as `table import` does, and collects its rows and its error.
 
 import { BadInput, placeText } from "../../../src/cli/table/import/bad-input.js";
 import { type ReadOptions, readRows } from "../../../src/cli/table/import/read-rows.js";
@@ -21,9 +21,8 @@ export async function read(
     for (let at = 0; at < bytes.length; at += chunkBytes) yield bytes.subarray(at, at + chunkBytes);
   }
   const { rows, notes }: Outcome = { rows: [], notes: [] };
-  const warn = (text: string): void => void notes.push(text);
   try {
-    for await (const row of readRows(chunks(), { keyFields: ["id"], escapes: undefined, warn, ...options }))
+    for await (const row of readRows(chunks(), { keyFields: ["id"], escapes: undefined, ...options }))
       rows.push([row.key, row.value]);
   } catch (error) {
     if (!(error instanceof BadInput) || error.place === undefined) throw error;

@@ -241,6 +241,7 @@ test("every kind of key and value survives get and put", async () => {
     await lines(
       "put",
       "notes",
+      "--mixed-keys",
       argument,
       JSON.stringify(JSON.parse(text), null, 2).replace(/1152\d+/, "1.152921504606847e18"),
       "--json",
@@ -298,6 +299,29 @@ test("a scan selects by prefix, bounds and index, over many pages", async () => 
   ]);
 });
 
+test("put needs a flag for a key of another type, and for a fraction that it would round", async () => {
+  const { lines, run } = await single(machine);
+  await lines("put", "notes", '"10115"', "1");
+  const third = "0.33333333333333333333";
+  for (const [key, value, flag] of [
+    ["10115", "2", "--mixed-keys"],
+    ["third", `{"n":[${third}]}`, "--round"],
+    [third, "3", "--round"],
+  ] as const) {
+    const refused = { status: ExitStatus.usage, notes: expect.stringContaining(flag) };
+    expect(await run("table", "put", "notes", key, value, "--json")).toMatchObject({
+      status: refused.status,
+    });
+    expect(await run("table", "put", "notes", key, value)).toMatchObject(refused);
+    expect(await lines("put", "notes", key, value, "--mixed-keys", "--round")).toEqual([
+      expect.stringContaining("created"),
+    ]);
+  }
+  expect(await lines("put", "notes", "third", "19.989999999999998436")).toEqual([
+    expect.stringContaining("replaced"),
+  ]);
+});
+
 test("a write that is refused says why, and changes nothing", async () => {
   const { lines, run } = await single(machine);
   await lines("put", "jobs", "a", '{"queue":"mail","n":1}');
@@ -314,7 +338,7 @@ test("a write that is refused says why, and changes nothing", async () => {
     [["put", "jobs", "a", "Ada"], usage, "must be JSON"],
     [["put", "jobs", "[eu,7]", "{}"], usage, "quote it for the shell"],
     [["put", "jobs", "k".repeat(2_000), "{}"], usage, "at most 1024 bytes"],
-    [["put", "job", "a", "{}", "--json"], usage, "declares no table"],
+    [["put", "job", "a", "{}", "--mixed-keys"], usage, "declares no table"],
     [["delete", "jobs\0", "a", "--json"], usage, "the tables are jobs, notes"],
     [["scan", "jobs", "--index", "constructor"], usage, "its indexes are byQueue, byDue"],
     [["scan", "jobs", '["a","b"]', "--index", "byQueue"], usage, "the first values of [queue]"],

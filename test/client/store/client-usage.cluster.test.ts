@@ -67,6 +67,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     const misspelt: object = { prefx: "b" };
     const halfMisspelt: object = { start: "a", ned: "b" };
     const compare = [{ key: "a", version: 1n, value: "2" }];
+    const removal = { kind: "delete", key: "a" } as const;
     const mistakes: Readonly<Record<string, () => Promise<unknown>>> = {
       "key must be a string, got undefined": () => client.set(name, "1"),
       "prefix must be a string, got undefined": () => client.deleteRange({ prefix: name }),
@@ -79,6 +80,19 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
         client.txn({ compare: [JSON.parse('{ "key": "a", "relation": ">", "exists": true }')], success: [] }),
       'a step must be set, delete, deleteRange, get or range, not "put"': () =>
         client.txn({ success: [JSON.parse('{ "kind": "put", "key": "a", "value": "2" }')] }),
+      "ifModRevision is undefined": () => client.set("a", "2", Object({ ifModRevision: undefined })),
+      "ifUnchangedSince is undefined": () =>
+        client.deleteRange({ key: "a" }, Object({ ifUnchangedSince: undefined })),
+      "no condition ifModRevison": () => client.delete("a", Object({ ifModRevison: 0n })),
+      "no condition modRevision": () => client.delete("a", Object({ modRevision: 0n })),
+      "no condition ifUnchangedSince": () => client.set("a", "2", Object({ ifUnchangedSince: 0n })),
+      "has its conditions in compare": () =>
+        client.txn({ success: [Object({ ...removal, ifModRevision: 0n })] }),
+      "but no compares": () => client.txn(Object({ compares: compare, success: [removal] })),
+      "compare is undefined": () => client.txn({ compare: undefined, success: [removal] }),
+      "end is undefined": () => client.deleteRange({ start: "a", end: undefined }),
+      "start is undefined": () =>
+        client.txn({ success: [{ kind: "deleteRange", keys: { start: undefined, end: "b" } }] }),
       "limit must be 1 or higher, is 0": () => client.deleteRange({ prefix: "" }, { limit: 0 }),
     };
     for (const [message, call] of Object.entries(mistakes)) {
@@ -87,6 +101,9 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     }
     const optional = { key: "a", version: 1n, modRevision: undefined };
     expect((await client.txn({ compare: [optional], success: [] })).succeeded).toBe(true);
+    const shared = { ifUnchangedSince: undefined, leaseId: undefined, label: "mine" };
+    expect((await client.set("a", "1", shared)).refused).toBe(false);
+    expect((await client.txn(Object({ label: "mine", tags: ["x"] }))).succeeded).toBe(true);
     await expect(client.watch({ prefix: name }).next()).rejects.toThrow("prefix must be a string");
     expect(() => client.namespace(name)).toThrow("prefix must be a string");
     expect((await client.range({})).entries.map(({ key }) => key)).toEqual(["a"]);

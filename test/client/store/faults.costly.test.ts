@@ -28,7 +28,7 @@ async function firstOf<T>(items: AsyncIterable<T>, isWanted: (item: T) => boolea
 }
 
 const OPERATIONS: Readonly<Record<string, Operation>> = {
-  set: async (client, signal) => (await client.set("a", "1", { signal, ifModRevision: undefined })).refused,
+  set: async (client, signal) => (await client.set("a", "1", { signal })).refused,
   delete: async (client, signal) => (await client.delete("a", { signal })).deleted,
   deleteRange: async (client, signal) => (await client.deleteRange({ prefix: "" }, { signal })).deleted,
   txn: async (client, signal) => {

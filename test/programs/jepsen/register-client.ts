@@ -89,8 +89,9 @@ export class SdkRegister implements RegisterClient {
   }
 
   async write(key: string, value: string | undefined, ifModRevision: bigint | undefined): Promise<Written> {
-    if (value !== undefined) return this.client.set(key, value, { ifModRevision });
-    return { ...(await this.client.delete(key, { ifModRevision })), modRevision: 0n };
+    const condition = ifModRevision === undefined ? {} : { ifModRevision };
+    if (value !== undefined) return this.client.set(key, value, condition);
+    return { ...(await this.client.delete(key, condition)), modRevision: 0n };
   }
 }
 

@@ -30,6 +30,19 @@ const LIKELY_CAUSES: readonly (readonly [RegExp, string])[] = [
 /** @param text begins and ends with a brace. @throws BadInput */
 export function parseRow(text: string): ParsedRow {
   const fields = parseObject(text);
+  const { longNumbers, colons } = scan(text);
+  if (colons === countFields(fields)) return { fields, longNumbers };
+  throw new BadInput(
+    `an object has the field ${excerpt(repeatedField(text))} twice, and one value would be lost: rename one, as with AS in SQL`,
+  );
+}
+
+/** Returns the numbers in valid JSON that a double may not hold exactly. */
+export function longNumbersIn(text: string): string[] {
+  return scan(text).longNumbers;
+}
+
+function scan(text: string): { readonly longNumbers: string[]; readonly colons: number } {
   const longNumbers: string[] = [];
   let colons = 0;
   TOKEN.lastIndex = 0;
@@ -39,10 +52,7 @@ export function parseRow(text: string): ParsedRow {
     else if (token === ":") colons += 1;
     else if (token.length > EXACT_DIGITS || /e/i.test(token)) longNumbers.push(token);
   }
-  if (colons === countFields(fields)) return { fields, longNumbers };
-  throw new BadInput(
-    `an object has the field ${excerpt(repeatedField(text))} twice, and one value would be lost: rename one, as with AS in SQL`,
-  );
+  return { longNumbers, colons };
 }
 
 /** Lists the fields for a message. */

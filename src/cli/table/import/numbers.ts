@@ -1,6 +1,7 @@
 // Decides whether a JavaScript number holds what a number in a file means.
 
 import { isRounded } from "../../../protocol/values/json-text.js";
+import { excerpt } from "./bad-input.js";
 
 const INTEGER = /^-?\d+$/;
 const NUMBER = /^-?(\d+)\.?(\d*)(?:e(.+))?$/i;
@@ -25,6 +26,10 @@ export function isDouble(literal: string): boolean {
   if (!isRounded(literal) && formsOf(number, literal).some((form) => isSame(decimalOf(form), written)))
     return true;
   return literal.includes(".") && isSqliteReal(number, written);
+}
+
+export function describeRounding(fraction: string): string {
+  return `${excerpt(fraction)} would be stored as ${Number(fraction)}: pass --round, or write such numbers as strings to keep all digits`;
 }
 
 /**

@@ -127,7 +127,7 @@ class Part {
     this.#writes += 1;
     const value = this.random.chance(0.15) ? undefined : `${this.name}-${this.#writes}`;
     const expected = this.random.chance(0.4) ? this.#known.get(key) : undefined;
-    const options = { ifModRevision: expected?.modRevision, ...this.#deadline() };
+    const options = { ...(expected && { ifModRevision: expected.modRevision }), ...this.#deadline() };
     const operation = (succeeded?: boolean): Operation =>
       expected === undefined
         ? { kind: "write", value }
