@@ -28,7 +28,11 @@ import { testCluster } from "../../../src/testing.js";
 type Field = MessageInitShape<typeof FieldDescriptorProtoSchema>;
 
 /** The message `Order` has these fields, and further orders in a field, a list and a oneof. */
-function orderWith(fields: readonly Field[], dialect: object = { syntax: "proto3" }): DescMessage {
+function orderWith(
+  fields: readonly Field[],
+  dialect: object = { syntax: "proto3" },
+  reservedRange: { start: number; end: number }[] = [],
+): DescMessage {
   const nested = { type: Type.MESSAGE, typeName: ".Order" };
   const field = [
     ...fields.map((each, at) => ({ number: at + 1, type: Type.STRING, ...each })),
@@ -36,7 +40,7 @@ function orderWith(fields: readonly Field[], dialect: object = { syntax: "proto3
     { ...nested, name: "parts", number: 11, label: Label.REPEATED },
     { ...nested, name: "gift", number: 12, oneofIndex: 0 },
   ];
-  const messageType = [{ name: "Order", field, oneofDecl: [{ name: "kind" }] }];
+  const messageType = [{ name: "Order", field, reservedRange, oneofDecl: [{ name: "kind" }] }];
   const file = create(FileDescriptorProtoSchema, { name: "order.proto", messageType, ...dialect });
   return createFileRegistry(file, () => undefined).getMessage("Order") ?? expect.fail();
 }
@@ -60,7 +64,7 @@ async function received(follower: DescMessage, leader: DescMessage, input: objec
 
 test.each<[string, DescMessage]>([
   ["adds fields", Added],
-  ["removes a field", orderWith([id])],
+  ["removes a field, and reserves its number", orderWith([id], undefined, [{ start: 2, end: 3 }])],
   ["renames a field", orderWith([{ name: "code" }, count])],
   ["widens a number", orderWith([id, { ...count, type: Type.INT64 }])],
   ["repeats a field", orderWith([{ ...id, label: Label.REPEATED }, count])],

@@ -357,26 +357,40 @@ test("a release that lacks a complete backfill does not warn while it replays th
   expect([warnings, backfillStatuses(Object(node.machine.database).catalog, ["1"])]).toEqual([[], []]);
 });
 
-test.each<[string, number, Backfill<typeof plain>["apply"]]>([
-  ["changes its row without put", 1, (_, [, job]) => void Object.assign(job, { visits: 1 })],
+test.each<[string, Backfill<typeof plain>["apply"], string | undefined]>([
   [
-    "changes its row and puts it",
-    0,
+    "changes its row without put pauses",
+    (_, [, job]) => void Object.assign(job, { visits: 1 }),
+    "without put",
+  ],
+  [
+    "only swaps two digits of its row pauses",
+    (_, [, job]) => void Object.assign(job, { due: 21 }),
+    "without put",
+  ],
+  [
+    "changes its row and puts it completes",
     ({ jobs }, [key, job]) => jobs.put(key, Object.assign(job, { visits: 1 })),
+    undefined,
   ],
   [
-    "puts its changed row elsewhere",
-    0,
-    ({ jobs }, [, job]) => jobs.put(-1, Object.assign(job, { visits: 1 })),
+    "changes its row and writes another completes",
+    ({ jobs }, [, job]) => jobs.put(-1, { ...Object.assign(job, { visits: 1 }), due: 0 }),
+    undefined,
   ],
-  ["leaves its row alone", 0, () => {}],
-])("a backfill that %s completes with %i warnings", async (_, count, apply) => {
-  const { warnings, logger } = recorder();
+  ["sorts an array of its row completes", (_, [, job]) => void Object(job).years.sort(), undefined],
+  ["leaves its row alone completes", () => {}, undefined],
+])("a backfill that %s", async (_, apply, problem) => {
   const machine = withBackfill({ table: "jobs", apply });
-  await using cluster = await testCluster({ machine, upgradeFrom: withoutIndex, size: 1, logger });
-  await cluster.node(1).commands.write(manyJobs.slice(0, 2));
-  await (await cluster.upgrade(1)).waitForBackfill("visit");
-  expect(warnings).toEqual(Array(count).fill(expect.stringContaining("without put")));
+  await using cluster = await testCluster({ machine, upgradeFrom: withoutIndex, size: 1, logger: SILENT });
+  await cluster.node(1).commands.write([[1, Object({ due: 12, years: [2024, 2021] })]]);
+  const node = await cluster.upgrade(1);
+  const progress = () => node.machine.database?.catalog.backfills[0];
+  await cluster.until(() => progress() !== undefined);
+  expect([progress()?.isComplete, progress()?.failure?.error]).toEqual([
+    problem === undefined,
+    problem && expect.stringContaining(problem),
+  ]);
 });
 
 test("a backfill empties a table, and one that adds rows to its own table ends", async () => {
