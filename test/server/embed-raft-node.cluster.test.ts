@@ -7,7 +7,6 @@ import { createServer } from "node:net";
 import { basename, join } from "node:path";
 import { build } from "esbuild";
 import { describe, expect, test } from "vitest";
-import { SILENT } from "../../src/raft/runtime/options.js";
 import type { Command } from "../../src/raft/runtime/ports.js";
 import type { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { ListenError } from "../../src/rpc/listeners/listen.js";
@@ -107,19 +106,6 @@ test.each([
   const replicas = await Promise.all(members.map((at) => startNode(at, options)));
   for (const replica of replicas)
     expect(await replica.write("word").then((written) => `${written.result}`, String)).toContain(said);
-});
-
-test("writes with an idempotency key get one warning, because each is applied", async () => {
-  const warnings: string[] = [];
-  const logger = { ...SILENT, warn: (_: object, message: string) => warnings.push(message) };
-  const embedded = await embed({ dataDir: temporaryFolder(), logger });
-  const options = { idempotencyKey: "key", deadlineMs: 60_000 };
-  const ofKeys = () => warnings.filter((message) => message.includes("idempotencyKey"));
-  await embedded.write("a", { deadlineMs: 60_000 });
-  expect(ofKeys()).toEqual([]);
-  await embedded.write("b", options);
-  expect(`${(await embedded.write("b", options)).result}`).toBe("abb");
-  expect(ofKeys()).toHaveLength(1);
 });
 
 test("logged errors can be serialised as JSON with their details", async () => {

@@ -22,7 +22,7 @@ import {
 } from "../../../src/index.js";
 import { isKeyOfOneCall } from "../../../src/protocol/retry-safety.js";
 import { errorOf, serve, transportTo } from "../../support/calls.js";
-import { startCluster } from "../../support/nodes.js";
+import { addressesFor, quickOptions, startCluster, startWords } from "../../support/nodes.js";
 import { Topics } from "./own-service.js";
 
 const machine = defineDatabase({
@@ -129,6 +129,27 @@ test("a task that inherits the async context of an IDEMPOTENT call needs no key"
   await inherited;
   await client.touch({});
   expect(await queries.counts()).toEqual({ "after the call": 1, own: 1, "next in a queue": 1 });
+});
+
+test("write refuses a key, unless it is that of a call that is never retried", async () => {
+  const members = await addressesFor(1);
+  const node = await startWords(members[0], {
+    ...quickOptions(members),
+    routes: (own) => (router) => {
+      const write = ({ value }: { value: string }, context: HandlerContext) =>
+        own.write(value, commandOptions(context)).then(() => ({}));
+      router.service(Topics, { create: write, touch: write });
+    },
+  });
+  const client = createClient(Topics, transportTo(node));
+  const keyed = { idempotencyKey: "order-1", deadlineMs: 60_000 };
+  await expect(node.write("a", keyed)).rejects.toMatchObject({
+    code: "invalidArgument",
+    outcome: "notApplied",
+  });
+  await expect(client.touch({ value: "b" }, WITH_KEY)).rejects.toThrow("put a request id into the command");
+  await client.create({ value: "c" }, WITH_KEY);
+  expect(`${(await node.write("d")).result}`).toBe("cd");
 });
 
 test("a transport marks its key as short-lived only if the call's deadline is short", async () => {
