@@ -169,11 +169,24 @@ describe("a countdown", () => {
     await expectEndAfter(TTL_MS / 2);
   });
 
-  test.each([1_000, 2 * TTL_MS])("is never shortened by a renewal with a new TTL of %i ms", async (ttlMs) => {
+  test("gets a raised TTL with the next renewal", async () => {
     const { follower, epoch, expectEndAfter } = await start();
-    await follower.commands.join({ name: "w1", epoch, ttlMs });
-    expect(await follower.leases.workers.renew("w1", epoch)).toBe(ttlMs);
-    await expectEndAfter(Math.max(ttlMs, TTL_MS));
+    await follower.commands.join({ name: "w1", epoch, ttlMs: 2 * TTL_MS });
+    expect(await follower.leases.workers.renew("w1", epoch)).toBe(2 * TTL_MS);
+    await expectEndAfter(2 * TTL_MS);
+  });
+
+  test.each([
+    ["the option", {}, { ttlMs: 1_000 }],
+    ["its row", { ttlMs: 2 * TTL_MS }, { ttlMs: TTL_MS }],
+    ["its row, by leaving it to the option", { ttlMs: 2 * TTL_MS }, {}],
+  ])("gets a lower TTL than that of %s only with a new epoch", async (_, first, lower) => {
+    const { commands } = (await start()).follower;
+    const epoch = await commands.join({ name: "w1", ...first });
+    await expect(commands.join({ name: "w1", epoch: Number(epoch), ...lower })).rejects.toThrow(
+      "give it a new epoch",
+    );
+    expect(await commands.join({ name: "w1", ...lower })).toBeGreaterThan(epoch);
   });
 
   test.each([
