@@ -335,7 +335,7 @@ describe("the call", () => {
 
   test.each([
     [{}, NOT_FOUND],
-    [{ epoch: 1, ttlMs: 5 }, { code: "invalidArgument" }],
+    [{ epoch: 1, ttlMs: Number.POSITIVE_INFINITY }, { code: "invalidArgument" }],
   ])("rejects without a run if the row has %o", async (fields, error) => {
     const { cluster, node } = await start();
     await node.commands.join({ name: "w1", ...fields });
