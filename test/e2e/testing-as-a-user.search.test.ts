@@ -150,6 +150,29 @@ test("the example with its own state machine passes its tests", () => {
   );
 });
 
+test("the crash cases of stateMachineContract leave V8's coverage of other code as it is", () => {
+  const folder = newProject();
+  const program = `
+    import { Session } from "node:inspector/promises";
+    import { MemoryStateMachine } from "raft-node/runtime";
+    import { stateMachineContract } from "raft-node/testing";
+    const session = new Session();
+    session.connect();
+    await session.post("Profiler.enable");
+    await session.post("Profiler.startPreciseCoverage", { callCount: true, detailed: true });
+    (await import("./sign.mjs")).sign(1);
+    const state = () => ({ apply() {}, snapshot: () => "", restore() {} });
+    const open = () => Object.assign(new MemoryStateMachine(state()), { inMemory: false });
+    const cases = stateMachineContract(open, Array(4).fill(Uint8Array.of(1)));
+    await cases.find(({ name }) => name.includes("crash during apply")).run();
+    const { result } = await session.post("Profiler.takePreciseCoverage");
+    const { ranges } = result.find(({ url }) => url.endsWith("sign.mjs")).functions.at(-1);
+    console.log(ranges.map(({ count }) => count).join());`;
+  writeFileSync(join(folder, "sign.mjs"), "export const sign = (number) => (number < 0 ? -1 : 1);");
+  writeFileSync(join(folder, "main.mjs"), program);
+  expect(execFileSync(process.execPath, ["main.mjs"], { cwd: folder, encoding: "utf8" })).toBe("1,0\n");
+});
+
 describe("the placement center and its earlier releases", () => {
   const UPGRADE = "upgrade.test.ts";
   const PLACEMENT = "../placement-center/machine.test.ts";

@@ -4,12 +4,13 @@
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { MemoryStateMachine } from "../../../src/runtime.js";
 import { type ContractCase, stateMachineContract } from "../../../src/testing.js";
 import { List, list } from "../machines.js";
 import { type Disk, HAS_SQLITE, jsonFile, linkedFile, lmdb, rewrittenFile, sqlite } from "./disks.js";
 import { type Freedom, type Mistake, TallyMachine } from "./tally-machine.js";
 
-const COMMANDS = ["ab", "cd", "ab", "ef", "gh", "cd", "ij", "kl"].map((key) => Buffer.from(key));
+const COMMANDS = ["ab", "cd", "ab", "ef", "gh", "cd", "ab", "kl"].map((key) => Buffer.from(key));
 
 async function failuresOf(cases: readonly ContractCase[]): Promise<string[]> {
   const failures: string[] = [];
@@ -35,6 +36,11 @@ const CAUSES: Readonly<Record<Mistake, string>> = {
   "restores only the first chunk": "restore has returned before the end of the body",
   "expects whole records in each chunk": "a chunk can end within a record",
   "keeps old rows in restore": "restore keeps a part of the old state",
+  "keeps a cache in restore": "such as a cache",
+  "keeps what a restore has staged before it threw": "an earlier, interrupted restore",
+  "keeps what a restore has staged before a crash": "an earlier, interrupted restore",
+  "takes a command for a Buffer": "not a Buffer",
+  "ignores the offset of a command": "has a byteOffset",
   "swallows an error of the body": "must let an error of its body propagate",
   "stores the index of a restore that has thrown": "stored the index of a restore that has thrown",
   "remembers commands only in memory": "results depend on data that a snapshot lacks",
@@ -107,6 +113,27 @@ test("old rows that a restore keeps are found although both halves have the same
 
 test("a MemoryStateMachine passes", async () => {
   expect(await failuresOf(stateMachineContract(list, COMMANDS))).toEqual([]);
+});
+
+test("machines that share a variable are told so", async () => {
+  let items: string[] = [];
+  const open = (): MemoryStateMachine =>
+    new MemoryStateMachine({
+      apply: (command) => String(items.push(command.toString())),
+      snapshot: () => JSON.stringify(items),
+      restore(snapshot) {
+        items = JSON.parse(snapshot.toString());
+      },
+    });
+  expectOnly("share one state", await failuresOf(stateMachineContract(open, COMMANDS)));
+});
+
+test.each(["deno", "bun"])("on %s, the crash cases ask for Node.js", async (runtime) => {
+  Object.defineProperty(process.versions, runtime, { value: "1.0.0", configurable: true });
+  onTestFinished(() => void Reflect.deleteProperty(process.versions, runtime));
+  const failures = await failuresWith("does nothing unusual");
+  expect(failures).toHaveLength(2);
+  expectOnly("need the debugger of Node.js", failures);
 });
 
 test("a large file in the folder does not hide two transactions", async () => {

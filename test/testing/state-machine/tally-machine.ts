@@ -23,6 +23,11 @@ export type Mistake =
   | "restores only the first chunk"
   | "expects whole records in each chunk"
   | "keeps old rows in restore"
+  | "keeps a cache in restore"
+  | "keeps what a restore has staged before it threw"
+  | "keeps what a restore has staged before a crash"
+  | "takes a command for a Buffer"
+  | "ignores the offset of a command"
   | "swallows an error of the body"
   | "stores the index of a restore that has thrown"
   | "remembers commands only in memory"
@@ -42,6 +47,8 @@ export type Mistake =
   | "returns too few results";
 
 const INDEX = "#index";
+/** The prefix of the rows that a restore has stored, but not yet switched to. */
+const STAGED = "#staged/";
 
 export class TallyMachine implements StateMachine {
   appliedIndex: bigint;
@@ -52,6 +59,7 @@ export class TallyMachine implements StateMachine {
   #isPinned = false;
   #wasRestored = false;
   readonly #seen = new Set<string>();
+  readonly #cache: Rows = new Map();
 
   constructor(
     private readonly disk: Disk,
@@ -60,7 +68,7 @@ export class TallyMachine implements StateMachine {
     this.#rows = disk.rows();
     this.appliedIndex = BigInt(this.#rows.get(INDEX) ?? 0);
     this.#storedIndex = this.appliedIndex;
-    this.#rows.delete(INDEX);
+    for (const key of this.#rows.keys()) if (key.startsWith("#")) this.#rows.delete(key);
     this.reuseRestoreBuffer = quirk === "lets restore reuse its buffer";
     if (quirk === "has no durableIndex") Object.defineProperty(this, "durableIndex", { value: undefined });
     if (quirk === "has a number as durableIndex")
@@ -112,12 +120,18 @@ export class TallyMachine implements StateMachine {
   async restore(appliedIndex: bigint, body: AsyncIterable<Uint8Array>): Promise<void> {
     const { quirk } = this;
     await this.#released;
-    const restored = await this.#read(body).catch(async (error: unknown) => {
+    const restored = await this.#read(body).catch(async (error: unknown): Promise<[string, string][]> => {
       if (quirk === "swallows an error of the body") return [];
       if (quirk === "stores the index of a restore that has thrown")
         await this.disk.commit(new Map([[INDEX, String(appliedIndex)]]));
+      if (quirk === "keeps what a restore has staged before it threw")
+        await this.disk.commit(new Map([[`${STAGED}ab`, "1"]]));
       throw error;
     });
+    if (quirk === "keeps what a restore has staged before a crash")
+      await this.disk.commit(new Map(restored.map(([key, count]) => [STAGED + key, count])));
+    for (const [key, count] of this.disk.rows())
+      if (key.startsWith(STAGED)) restored.push([key.slice(STAGED.length), count]);
     this.#rows = new Map(quirk === "keeps old rows in restore" ? [...this.#rows, ...restored] : restored);
     this.appliedIndex = appliedIndex;
     const steps = [...this.#changes()].map((change) => new Map([change]));
@@ -143,14 +157,22 @@ export class TallyMachine implements StateMachine {
   }
 
   #count(data: Uint8Array): Uint8Array {
-    const key = String(Buffer.from(this.quirk === "modifies a command" ? data.reverse() : data));
-    const count = String(
-      Number(this.#rows.get(key) ?? 0) + (this.quirk === "draws random numbers" ? Math.random() : 1),
-    );
+    const key = this.#keyIn(data);
+    if (!/^[a-z]+$/.test(key)) throw new Error(`${key} is not a key`);
+    const before = this.#cache.get(key) ?? this.#rows.get(key) ?? 0;
+    const count = String(Number(before) + (this.quirk === "draws random numbers" ? Math.random() : 1));
     this.#rows.set(key, count);
+    if (this.quirk === "keeps a cache in restore") this.#cache.set(key, count);
     const isRepeated = this.quirk === "remembers commands only in memory" && this.#seen.has(key);
     this.#seen.add(key);
     return Buffer.from(isRepeated ? "repeated" : count);
+  }
+
+  #keyIn(data: Uint8Array): string {
+    if (this.quirk === "takes a command for a Buffer") return data.toString();
+    if (this.quirk === "ignores the offset of a command")
+      return String(Buffer.from(data.buffer, 0, data.length));
+    return String(Buffer.from(this.quirk === "modifies a command" ? data.reverse() : data));
   }
 
   #index(): Map<string, string> {
