@@ -20,9 +20,20 @@ const MEMBERSHIP: Membership = {
   index: 1n,
 };
 
+const THREE_VOTERS: Membership = { ...MEMBERSHIP, voters: [1n, 2n, 3n], learners: [] };
+
+interface Setup {
+  readonly idAt?: (address: string) => bigint;
+  readonly membership?: Membership;
+  readonly allowed?: number;
+  readonly checkProposal?: () => void;
+  readonly isAllowIgnored?: boolean;
+}
+
 /** Node 1 is the leader. `reads` has the format that each other node reports, or undefined if it does not respond. */
-function monitorOf(reads: Record<string, number | undefined>, idAt = (address: string) => BigInt(address)) {
-  let allowed = 1;
+function monitorOf(reads: Record<string, number | "hangs" | undefined>, setup: Setup = {}) {
+  const { idAt = BigInt, membership = MEMBERSHIP, checkProposal = () => {}, isAllowIgnored = false } = setup;
+  let { allowed = 1 } = setup;
   /** The timeout of each query to a member. */
   const queries: (number | undefined)[] = [];
 
@@ -35,10 +46,10 @@ function monitorOf(reads: Record<string, number | undefined>, idAt = (address: s
     allow: (format) => Uint8Array.of(format),
   };
   const node = Object.assign(new FakeNode().lead(1n), {
-    membership: MEMBERSHIP,
+    membership,
     propose: async (data: Uint8Array) => {
       proposed.push(data);
-      allowed = data[0] ?? 0;
+      if (!isAllowIgnored) allowed = data[0] ?? 0;
     },
   });
   const dial = (address: string) =>
@@ -48,14 +59,17 @@ function monitorOf(reads: Record<string, number | undefined>, idAt = (address: s
           queries.push(timeoutMs());
           const commandFormat = reads[address];
           if (commandFormat === undefined) throw new Error("no node responds");
+          if (commandFormat === "hangs") return new Promise(() => {});
           return { id: idAt(address), commandFormat };
         },
       });
     });
   const clock = new ManualClock();
   const dialer = { dial, neverSent: () => true };
-  const monitor = new CommandFormatMonitor({ node, formats, dialer, clock, logger: SILENT });
-  return { monitor, proposed, node, clock, queries };
+  const warnings: string[] = [];
+  const logger = { ...SILENT, warn: (_: object, message: string) => void warnings.push(message) };
+  const monitor = new CommandFormatMonitor({ node, formats, checkProposal, dialer, clock, logger });
+  return { monitor, proposed, node, clock, queries, formats, warnings };
 }
 
 test("only formats that the oldest member reads are enabled", async () => {
@@ -105,7 +119,7 @@ test("a node that becomes the leader right after a check queries the members at 
 });
 
 test("another node at a member's address does not count as that member", async () => {
-  const { monitor, proposed } = monitorOf({ 2: 3, 3: 3 }, () => 2n);
+  const { monitor, proposed } = monitorOf({ 2: 3, 3: 3 }, { idAt: () => 2n });
   await expect(monitor.require(2)).rejects.toThrow(/node 3 does not respond/);
   expect(proposed).toEqual([]);
 });
@@ -142,4 +156,77 @@ test("the leader enables a format that all members read by itself, until it stop
   expect(queries).toHaveLength(whenDone);
   monitor.stop();
   expect([clock.timerCount, node.listeners.size]).toEqual([0, 0]);
+});
+
+test.each<[string, Membership, Record<string, number | "hangs" | undefined>, string]>([
+  ["both others are older", THREE_VOTERS, { 2: 1, 3: 0 }, "runs an older version"],
+  ["one is older, and one is down", THREE_VOTERS, { 2: undefined, 3: 2 }, "node 3 runs an older version"],
+  ["both others are down", THREE_VOTERS, {}, "does not respond"],
+  ["only a learner reads it", MEMBERSHIP, { 2: 1, 3: 3 }, "node 2 runs an older version"],
+  [
+    "the outgoing voters are older",
+    { ...MEMBERSHIP, votersOutgoing: [1n, 3n] },
+    { 2: 3, 3: 1 },
+    "node 3 runs",
+  ],
+  ["one of three is older", THREE_VOTERS, { 2: 1, 3: 3 }, "granted"],
+  ["one of three hangs", THREE_VOTERS, { 2: "hangs", 3: 3 }, "granted"],
+])("an allowed format needs a majority that reads it, if %s", async (_, membership, reads, outcome) => {
+  const { monitor } = monitorOf(reads, { membership, allowed: 3 });
+  expect(await monitor.require(3).then(() => "granted", String)).toContain(outcome);
+});
+
+test("a node that keeps running notices the rollback of the others, and their second upgrade", async () => {
+  const reads: Record<string, number | undefined> = { 2: 3, 3: 3 };
+  const { monitor, clock, queries } = monitorOf(reads, { membership: THREE_VOTERS, allowed: 3 });
+  await Promise.all([monitor.require(3), monitor.require(3)]);
+  await monitor.require(3);
+  expect(queries).toHaveLength(2);
+
+  Object.assign(reads, { 2: 2, 3: 2 });
+  await clock.advance(2_000);
+  await expect(monitor.require(3)).rejects.toMatchObject({ reason: "unsupported" });
+  await monitor.require(2);
+  Object.assign(reads, { 2: undefined, 3: undefined });
+  await expect(monitor.require(3)).rejects.toMatchObject({ code: "proposalDropped" });
+  reads["2"] = 3;
+  await monitor.require(3);
+});
+
+test("a format that is in use stays so while the others do not respond", async () => {
+  const reads: Record<string, number | undefined> = { 2: 3, 3: 3 };
+  const { monitor, clock } = monitorOf(reads, { membership: THREE_VOTERS, allowed: 3 });
+  await monitor.require(3);
+  Object.assign(reads, { 2: undefined, 3: undefined });
+  await clock.advance(2_000);
+  await expect(monitor.require(3)).resolves.toBeUndefined();
+});
+
+test("a node that was rolled back warns once, and does not grant the newer format", async () => {
+  const { monitor, clock, warnings } = monitorOf({ 2: 4, 3: 4 }, { allowed: 4 });
+  await clock.advance(10_000);
+  expect(warnings).toEqual([expect.stringContaining("newer command format than this release reads")]);
+  await expect(monitor.require(4)).rejects.toMatchObject({ code: "invalidArgument" });
+});
+
+test("a follower whose allowed format cannot be read keeps running", async () => {
+  const { node, clock, formats, warnings } = monitorOf({ 2: 3, 3: 3 }, { allowed: 3 });
+  node.lead(2n);
+  Object.defineProperty(formats, "allowed", { get: () => expect.unreachable("the store is closed") });
+  await clock.advance(10_000);
+  expect(warnings).toEqual([]);
+});
+
+test.each<[string, Setup, RegExp]>([
+  [
+    "checkProposal refuses",
+    { checkProposal: () => expect.unreachable("no request id") },
+    /checkProposal accepts.*no request id/,
+  ],
+  ["apply ignores", { isAllowIgnored: true }, /apply must raise allowed/],
+])("if %s the command of allow, the log and require say so", async (_, setup, cause) => {
+  const { monitor, clock, warnings } = monitorOf({ 2: 3, 3: 3 }, setup);
+  await expect(monitor.require(2)).rejects.toThrow(cause);
+  await clock.advance(10_000);
+  expect(warnings).toEqual([expect.stringMatching(cause)]);
 });
