@@ -32,11 +32,13 @@ export interface Program {
   readonly cwd: string;
 }
 
-interface Launch {
+export interface Launch {
   /** A command that replaces itself with the process, as `unshare` does. */
   readonly wrapper?: readonly string[];
   /** Makes the process the leader of a new process group. */
   readonly detached?: boolean;
+  /** Default: the environment of this process. */
+  readonly env?: NodeJS.ProcessEnv;
 }
 
 const SETTINGS_VARIABLE = "RAFT_NODE_BENCH_NODE";
@@ -100,14 +102,14 @@ export class BenchProcess<Calls extends CallMap> {
   static async start<Calls extends CallMap>(
     run: string | Program,
     settings: ProcessSettings,
-    { wrapper = [], detached = false }: Launch = {},
+    { wrapper = [], detached = false, env = process.env }: Launch = {},
   ): Promise<BenchProcess<Calls>> {
     const program = typeof run === "string" ? exportOfBundle(run) : run;
     const [file = "", ...args] = [...wrapper, program.file, ...program.args];
     const child = spawn(file, args, {
       cwd: program.cwd,
       detached,
-      env: { ...process.env, [SETTINGS_VARIABLE]: JSON.stringify(settings) },
+      env: { ...env, [SETTINGS_VARIABLE]: JSON.stringify(settings) },
       stdio: ["ignore", "inherit", "inherit", "ipc"],
     });
     await new Promise<void>((resolve, reject) => {

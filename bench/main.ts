@@ -16,6 +16,7 @@ import { placement } from "./placement.js";
 import { type Benchmark, jsonReport, type Lists, type Options, tableReport } from "./report.js";
 import { resize } from "./resize.js";
 import { service } from "./service.js";
+import { steady } from "./steady.js";
 import { storage } from "./storage.js";
 import { store } from "./store.js";
 import { tables } from "./tables.js";
@@ -41,6 +42,7 @@ export { runExampleNode } from "./service/example.js";
 export { runServiceOnPostgres } from "./service/postgres-child.js";
 export { runServiceAsClient, runServiceDatabase } from "./service/remote-child.js";
 export { runReshapeNode } from "./service/reshape.js";
+export { runSteadyNode } from "./steady/child.js";
 export { runStorageOpen } from "./storage.js";
 export { runStoreNode } from "./store/child.js";
 export { runTableNode } from "./tables/child.js";
@@ -72,6 +74,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   imports,
   etcd,
   "etcd-import": etcdImport,
+  steady,
 };
 
 export async function main(args: readonly string[]): Promise<number> {

@@ -194,7 +194,7 @@ async function largeStore(
         report(`large-store-${kind}-p99`, percentileMs(outcome.latencies, 99), "ms", loadParams);
       }
       reportMemory(report, "used-store", server, params);
-      report("large-store-disk", (await server.diskBytes()) / MIB, "MiB", params);
+      report("large-store-disk", server.diskBytes() / MIB, "MiB", params);
     } finally {
       await threads.close();
     }

@@ -2,12 +2,13 @@
 
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
-import { mkdtemp, readdir, rm, stat } from "node:fs/promises";
+import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { findFreePorts } from "../../src/cli/processes/ports.js";
 import { PlacementClient } from "../../src/client/store/client.js";
+import { folderBytes } from "../folder-size.js";
 import { cpuSecondsOf, memoryOf } from "../process-usage.js";
 
 const CLUSTER_ID = "bench";
@@ -77,12 +78,8 @@ export class Server {
     return memoryOf(this.#process?.pid);
   }
 
-  async diskBytes(): Promise<number> {
-    let sum = 0;
-    for (const entry of await readdir(this.dataDir, { recursive: true, withFileTypes: true })) {
-      if (entry.isFile()) sum += (await stat(join(entry.parentPath, entry.name))).size;
-    }
-    return sum;
+  diskBytes(): number {
+    return folderBytes(this.dataDir);
   }
 }
 

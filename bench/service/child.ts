@@ -7,7 +7,7 @@ import { median } from "../report.js";
 import { durationOf, inParallel, type LoadCalls, runLoad } from "./load.js";
 import { countLed, RELEASES } from "./machines.js";
 import { randomBelow } from "./model.js";
-import { type NodeSettings, PATIENT } from "./processes.js";
+import { type MachineSettings, PATIENT } from "./processes.js";
 import { probeTurns, type Turns } from "./turn-probe.js";
 
 const CHANGES_PER_FEED = 20;
@@ -46,7 +46,7 @@ function liveBytes(): number {
 }
 
 export async function runServiceNode(): Promise<void> {
-  const { kind, node: options } = ownSettings<NodeSettings>();
+  const { kind, node: options } = ownSettings<MachineSettings>();
   const open = (release: "first" | "second") =>
     embedRaftNode({ ...options, machine: RELEASES[kind][release] });
   let replica = await open("first");

@@ -5,7 +5,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { findFreePorts } from "../../src/cli/processes/ports.js";
-import { BenchProcess, type CallMap, type ProcessSettings } from "../bench-process.js";
+import { BenchProcess, type CallMap, type Launch, type ProcessSettings } from "../bench-process.js";
 import { Cluster } from "../etcd/cluster.js";
 import { type LoadCalls, NODES } from "./load.js";
 import type { MachineKind } from "./model.js";
@@ -19,13 +19,16 @@ const STOP_SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 export const PATIENT = { deadlineMs: 60_000 };
 
 export interface NodeSettings extends ProcessSettings {
-  readonly kind: MachineKind;
   readonly node: {
     id: number;
     clusterId: string;
     dataDir: string;
     members: { id: number; address: string }[];
   };
+}
+
+export interface MachineSettings extends NodeSettings {
+  readonly kind: MachineKind;
 }
 
 /** The processes of the service, and those of the servers that it uses. */
@@ -59,15 +62,25 @@ export class Processes {
     kind: MachineKind,
     size = NODES,
   ): Promise<BenchProcess<Calls>[]> {
+    const settings = (await this.planNodes(size)).map((each): MachineSettings => ({ ...each, kind }));
+    return this.#start(run, settings);
+  }
+
+  async folder(): Promise<string> {
     const dir = await mkdtemp(join(tmpdir(), "service-bench-"));
     this.#cleanups.push(() => rm(dir, { recursive: true, force: true }));
+    return dir;
+  }
+
+  /** Chooses the ports and the data folders of a cluster. */
+  async planNodes(size = NODES): Promise<NodeSettings[]> {
+    const dir = await this.folder();
     const ports = await findFreePorts(HOST, size);
     const members = ports.map((port, at) => ({ id: at + 1, address: `${HOST}:${port}` }));
-    const settings = ports.map((port, at): NodeSettings => {
+    return ports.map((port, at): NodeSettings => {
       const id = at + 1;
-      return { id, port, kind, node: { id, clusterId: "service", dataDir: join(dir, `${id}`), members } };
+      return { id, port, node: { id, clusterId: "service", dataDir: join(dir, `${id}`), members } };
     });
-    return this.#start(run, settings);
   }
 
   async etcd(): Promise<Cluster> {
@@ -107,8 +120,12 @@ export class Processes {
     };
   }
 
-  async child<Calls extends CallMap>(run: string, settings: ProcessSettings): Promise<BenchProcess<Calls>> {
-    const child = await BenchProcess.start<Calls>(run, settings);
+  async child<Calls extends CallMap>(
+    run: string,
+    settings: ProcessSettings,
+    launch?: Launch,
+  ): Promise<BenchProcess<Calls>> {
+    const child = await BenchProcess.start<Calls>(run, settings, launch);
     this.#cleanups.push(() => child.kill());
     return child;
   }
