@@ -21,9 +21,9 @@ export function isCatchingUp(index: LogIndex, commit: LogIndex): boolean {
 }
 
 export interface ScanCost {
-  /** The time for which the scan held the event loop. */
-  readonly busyMs: number;
-  /** The part of it during which commands had to wait. */
+  /** The time for which the scan held the event loop, or waited for the state machine to list its records. */
+  readonly workMs: number;
+  /** The time for which it held the event loop while commands had to wait. */
   readonly stalledMs: number;
 }
 
@@ -89,9 +89,9 @@ export class Schedule {
     this.#roundAtMs = this.parts.clock.nowMs();
   }
 
-  scanned({ busyMs, stalledMs }: ScanCost): void {
+  scanned({ workMs, stalledMs }: ScanCost): void {
     const { clock } = this.parts;
-    const pauseMs = busyMs * PAUSE_PER_WORK * ScanShare.of(clock).replicas;
+    const pauseMs = workMs * PAUSE_PER_WORK * ScanShare.of(clock).replicas;
     this.#scanNotBeforeMs =
       clock.nowMs() + Math.max(pauseMs, stalledMs > MAX_STALL_MS ? UNCHANGED_INTERVAL_MS : 0);
   }

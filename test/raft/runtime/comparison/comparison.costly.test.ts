@@ -383,6 +383,26 @@ test("a costly state is scanned rarely, but at once when the members' changes di
   expect(scans).toBe(before + IDS.length);
 });
 
+test("the wait for the records counts for the budget of scans, but not as a stall", async () => {
+  const { group, leader } = await start();
+  let scans = 0;
+  for (const { id, machine } of group.stations) {
+    machine.contents = () => {
+      if (id === leader) scans += 1;
+      const listed = new Promise<void>((resolve) => group.clock.after(60, resolve));
+      return { records: listed.then(() => contents(machine).records) };
+    };
+  }
+  await run(group, group.node(leader).compareStates());
+  scans = 0;
+  for (let second = 0; second < 40; second += 1) {
+    await group.propose(leader, "next");
+    await group.clock.advance(1_000);
+  }
+  // The three replicas share a clock, and so a budget: each pauses for 18 seconds.
+  expect(scans).toBe(2);
+});
+
 test("a group compares its changes before it falls asleep, and then sets no timer", async () => {
   const liveness = new TestLiveness();
   const { group, leader, follower } = await start(() => ({ liveness }));
