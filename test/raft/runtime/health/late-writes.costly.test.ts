@@ -1,0 +1,91 @@
+// A leader whose `apply` is slow transfers its leadership only if writes fail because of that. Uses real nodes on in-memory ports.
+
+import { expect, test } from "vitest";
+import type { CallOptions } from "../../../../src/raft/runtime/calls/calls.js";
+import { type Station, TICK_MS } from "../../../support/node-harness.js";
+import { bytesOf } from "../../../support/node-machine.js";
+import { settledGroup } from "../support.js";
+
+const MINUTE_MS = 60_000;
+
+/** @param applyMs the duration of each call of `apply` */
+async function start(applyMs: (station: Station, firstLeader: Station) => number) {
+  const { group, leader } = await settledGroup();
+  const { clock } = group;
+  const { term } = leader.node;
+  for (const station of group.stations) {
+    const { machine } = station;
+    const apply = machine.apply.bind(machine);
+    machine.apply = async (commands, index) => {
+      const delayMs = commands.length === 0 ? 0 : applyMs(station, leader);
+      if (delayMs > 0) await new Promise<void>((resolve) => clock.after(delayMs, resolve));
+      return apply(commands, index);
+    };
+  }
+  /** Sends ten writes a second to the current leader. Returns how many of them have failed by the end. */
+  const writeFor = async (
+    durationMs: number,
+    options: (nth: number) => CallOptions = () => ({}),
+  ): Promise<number> => {
+    let failed = 0;
+    for (let nth = 0; nth < durationMs / TICK_MS; nth += 1) {
+      const write = group.leader()?.node.propose(bytesOf("x"), options(nth));
+      write?.catch(() => {
+        failed += 1;
+      });
+      await clock.advance(TICK_MS);
+    }
+    return failed;
+  };
+  const timeout = (afterMs: number): AbortSignal => {
+    const controller = new AbortController();
+    clock.after(afterMs, () => controller.abort());
+    return controller.signal;
+  };
+  return { group, leader, writeFor, timeout, elections: () => Number(leader.node.term - term) };
+}
+
+test.each([
+  { applyMs: 3_000, deadlineMs: 5_000 },
+  { applyMs: 1_500, deadlineMs: 1_000 },
+  { applyMs: 1_500, deadlineMs: MINUTE_MS, cancelMs: 1_000 },
+])(
+  "a leader that alone is too slow for its callers hands over: %o",
+  async ({ applyMs, deadlineMs, cancelMs }) => {
+    const { group, leader, writeFor, timeout, elections } = await start((station, first) =>
+      station === first ? applyMs : 0,
+    );
+    const options = (): CallOptions => ({
+      deadlineMs,
+      signal: cancelMs === undefined ? undefined : timeout(cancelMs),
+    });
+    await group.clock.advance(MINUTE_MS);
+    await writeFor(15_000, options);
+    expect([leader.node.isLeader, elections()]).toEqual([false, 1]);
+    expect(await writeFor(10_000, options)).toBe(0);
+  },
+);
+
+test.each<[string, number, (nth: number) => CallOptions]>([
+  ["all writes succeed", 1_500, () => ({})],
+  ["its callers allow for the lag", 3_000, () => ({ deadlineMs: MINUTE_MS })],
+  ["only a few callers are impatient", 1_500, (nth) => (nth % 20 === 19 ? { deadlineMs: 1_000 } : {})],
+])("a leader that is busier than its followers stays if %s", async (_, applyMs, options) => {
+  const { group, writeFor, elections } = await start(({ node }) => (node.isLeader ? applyMs : 0));
+  await group.clock.advance(MINUTE_MS);
+  await writeFor(30_000, options);
+  expect(elections()).toBe(0);
+});
+
+test("a leader stays if every node is as slow", async () => {
+  const { group, writeFor, elections } = await start(() => 3_000);
+  await group.clock.advance(MINUTE_MS);
+  expect(await writeFor(30_000)).toBeGreaterThan(0);
+  expect(elections()).toBe(0);
+});
+
+test("leadership moves once a minute at most if every leader is too slow", async () => {
+  const { writeFor, elections } = await start(({ node }) => (node.isLeader ? 3_000 : 0));
+  await writeFor(2.5 * MINUTE_MS);
+  expect(elections()).toBe(2);
+});
