@@ -52,6 +52,10 @@ const LARGE_LOG = 0.5;
  */
 const LOG_NEAR_LIMIT = 0.75;
 const FREE_NEAR_LIMIT = 2;
+/** `fillCount` increases each time this fraction of the space that a large log may take has been written. */
+const FILL_STEP = 1 / 8;
+/** If other files leave the log less than this fraction of `minFreeBytes`, they have filled the disk, and not the log. */
+const MIN_LOG_SPACE = 1 / 16;
 
 export class SpaceGuard implements SpaceWatch {
   readonly #options: SpaceGuardOptions;
@@ -60,6 +64,8 @@ export class SpaceGuard implements SpaceWatch {
   #state: SpaceState = "ok";
   #isLogLarge = false;
   #isLogNearLimit = false;
+  #fillCount = 0;
+  #writtenSinceFill = 0;
   #written = 0;
   #freeBytes: number | undefined;
   #checking: Promise<void> | undefined;
@@ -82,6 +88,10 @@ export class SpaceGuard implements SpaceWatch {
 
   get isLogNearLimit(): boolean {
     return this.#isLogNearLimit;
+  }
+
+  get fillCount(): number {
+    return this.#fillCount;
   }
 
   get figures(): Readonly<Record<string, number | undefined>> {
@@ -118,6 +128,7 @@ export class SpaceGuard implements SpaceWatch {
   /** Records a write. A lot of data in a short time triggers an extra check. */
   wrote(bytes: number): void {
     this.#written += bytes;
+    this.#writtenSinceFill += bytes;
     const { reserveBytes, quotaBytes } = this.#limits;
     const part = Math.min(reserveBytes, quotaBytes) / CHECKS_PER_RESERVE;
     if (this.#written < Math.max(part, MIN_BYTES_BETWEEN_CHECKS)) return;
@@ -154,8 +165,18 @@ export class SpaceGuard implements SpaceWatch {
     this.#isLogLarge = used >= Math.min(quotaBytes * LARGE_LOG, Math.max(free - minFreeBytes, 0));
     this.#isLogNearLimit =
       this.#isLogLarge && (used >= quotaBytes * LOG_NEAR_LIMIT || free < minFreeBytes * FREE_NEAR_LIMIT);
+    if (this.#isLogLarge) this.#countFill(used + free - minFreeBytes);
     if (hadSpace && this.hasSpace) return;
     for (const listener of [...this.#listeners]) listener(this.#state);
+  }
+
+  /** @param diskBytes the size that the disk allows the log */
+  #countFill(diskBytes: number): void {
+    const { quotaBytes, minFreeBytes } = this.#limits;
+    if (diskBytes < MIN_LOG_SPACE * minFreeBytes) return;
+    if (this.#writtenSinceFill < FILL_STEP * Math.min(quotaBytes, diskBytes)) return;
+    this.#writtenSinceFill = 0;
+    this.#fillCount += 1;
   }
 
   #stateFor(used: number, free: number): SpaceState {

@@ -9,12 +9,21 @@ const KEPT = 10;
 const LOG = { firstIndex: 101n, applied: 500n, snapshotIndex: 300n, pinnedIndex: undefined };
 
 const retentionOf = (progress: () => readonly ProgressStatus[]) =>
-  new LogRetention({ progress, isActive: () => true, keepEntries: KEPT, maxRetainedEntries: 1_000 });
+  new LogRetention({
+    progress,
+    isActive: () => true,
+    mayBeBlocked: () => false,
+    keepEntries: KEPT,
+    maxRetainedEntries: 1_000,
+  });
 
 /** Returns the limit, read twice, after a snapshot was requested for node 2 with this progress. */
-function limitFor(peer: Partial<ProgressStatus>, { isActive = true, maxRetainedEntries = 1_000 } = {}) {
+function limitFor(
+  peer: Partial<ProgressStatus>,
+  { isActive = true, mayBeBlocked = false, maxRetainedEntries = 1_000 } = {},
+) {
   const progress = progressOf({ state: "Probe", ...peer });
-  const options = { progress: () => [progress], isActive: () => isActive };
+  const options = { progress: () => [progress], isActive: () => isActive, mayBeBlocked: () => mayBeBlocked };
   const retention = new LogRetention({ ...options, keepEntries: KEPT, maxRetainedEntries });
   retention.begin(2n);
   return [retention.limit(LOG), retention.limit(LOG)];
@@ -24,7 +33,13 @@ test.each([
   ["the entries after a snapshot in flight", { state: "Snapshot", pendingSnapshot: 300n }, 300n],
   ["the entries that it lacks after the snapshot", { state: "Replicate", matched: 310n }, 310n],
   ["its missing entries while they exceed keepEntries", { state: "Replicate", matched: 489n }, 489n],
-  ["nothing once keepEntries covers its lag", { state: "Replicate", matched: 490n }, undefined],
+  [
+    "nothing once keepEntries covers its lag",
+    { state: "Replicate", matched: 490n, committedIndex: 490n },
+    undefined,
+  ],
+  ["its missing entries while it restores", { state: "Replicate", matched: 490n, committedIndex: 5n }, 490n],
+  ["the entries after a delivered snapshot", { matched: 5n, nextIdx: 251n }, 250n],
   ["its missing entries while it is probed", { state: "Probe", matched: 495n }, 495n],
   ["the entries after the newest snapshot if its next entry is compacted", { matched: 99n }, 300n],
   ["the whole log if it needs the first entry", { matched: 100n }, 100n],
@@ -37,13 +52,23 @@ test("retains nothing for an inactive peer, and never more than maxRetainedEntri
   expect(limitFor({ matched: 200n }, { maxRetainedEntries: 50 })).toEqual([450n, 450n]);
 });
 
+test.each([
+  ["once its snapshot is delivered", { matched: 200n }, 200n],
+  ["not while its snapshot is in flight", { state: "Snapshot", pendingSnapshot: 300n }, undefined],
+  ["not after its snapshot has failed", { matched: 5n, nextIdx: 6n }, undefined],
+] as const)("retains entries for a silent peer that may be blocked %s", (_, peer, expected) => {
+  expect(limitFor(peer, { isActive: false, mayBeBlocked: true })).toEqual([expected, expected]);
+});
+
 test("retains the entries of the peer that lags most", () => {
   const matched = new Map([
     [2n, 300n],
     [3n, 200n],
     [4n, 400n],
   ]);
-  const retention = retentionOf(() => [...matched].map(([id, index]) => progressOf({ id, matched: index })));
+  const retention = retentionOf(() =>
+    [...matched].map(([id, index]) => progressOf({ id, matched: index, committedIndex: index })),
+  );
   for (const id of matched.keys()) retention.begin(id);
   expect(retention.limit(LOG)).toBe(200n);
   matched.set(3n, 500n);
