@@ -44,7 +44,7 @@ export const etcdImport: Benchmark = {
         "--cluster-id=bench",
         "--members=1=127.0.0.1:7001",
       ];
-      for (const [name, ...flags] of [["verify"], ["restore", ...member]] as const) {
+      for (const [name, ...flags] of [["verify"], ["restore", ...member, "--rehearsal"]] as const) {
         const { seconds, cpuSeconds, rssBytes, anonymousBytes } = await measureCommand([
           "snapshot",
           name,

@@ -58,7 +58,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
   "snapshot verify": ({ folder }) => [[join(folder, "backup")], /^valid/m],
   "snapshot restore": ({ folder, members }) => {
     const own = ["--id", "1", "--data", join(folder, "restored"), "--members", members[0] ?? ""];
-    return [[join(folder, "backup"), ...own, "--cluster-id", "another"], /another/];
+    return [[join(folder, "backup"), ...own, "--cluster-id", "another", "--rehearsal"], /another/];
   },
   recover: ({ folder }) => [[join(folder, "restored"), "--confirm", "another"], /node 1/],
   doctor: ({ folder }) => [[join(folder, "node-1")], /./],

@@ -64,18 +64,18 @@ test("recover turns the surviving node into a cluster that keeps its data and ca
   });
   survivor.signal("SIGTERM");
   await survivor.finished;
-  expect(await run(["recover", first.data])).toMatchObject({
+  expect(await run(["recover", first.data, "--reuse-cluster-id"])).toMatchObject({
     status: 2,
     stderr: expect.stringContaining("--confirm lost"),
   });
-  expect(await run(["recover", first.data, "--confirm", "other"])).toMatchObject({
+  expect(await run(["recover", first.data, "--confirm", "other", "--reuse-cluster-id"])).toMatchObject({
     status: 2,
     stderr: expect.stringContaining("nothing was changed"),
   });
   const listFolder = (): string[] => readdirSync(first.data).filter((name) => name.startsWith("recovery-"));
   expect(listFolder()).toEqual([]);
 
-  const recovered = await run(["recover", first.data, "--confirm", "lost", "--json"]);
+  const recovered = await run(["recover", first.data, "--confirm", "lost", "--reuse-cluster-id", "--json"]);
   expect(recovered.status, recovered.stderr).toBe(0);
   const { auditFile, members }: { auditFile: string; members: unknown } = JSON.parse(recovered.stdout);
   expect(members).toEqual([{ id: "1", address: first.address, role: "voter" }]);

@@ -387,7 +387,13 @@ test("a follower that forwards no commands still gets its index, and keeps it wh
   await expect.poll(() => follower.queries.keysIn("mail", { consistency: "serializable" })).toEqual(["a"]);
 
   for (const each of [1, 2, 3]) await nodes.stop(each);
-  const { status, notes } = await runInProcess("recover", nodes.optionsOf(id).dataDir, "--confirm", "typed");
+  const { status, notes } = await runInProcess(
+    "recover",
+    nodes.optionsOf(id).dataDir,
+    "--confirm",
+    "typed",
+    "--reuse-cluster-id",
+  );
   expect(status, notes).toBe(0);
   const survivor = await nodes.embed(id, withIndex(), {});
   // The lost members never declared it.

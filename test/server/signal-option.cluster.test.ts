@@ -54,7 +54,11 @@ async function callsWith(signal: unknown): Promise<Call[]> {
   return [
     ...calls,
     ["saveClusterBackup", ofBackup, () => saveClusterBackup(cluster, file, options)],
-    ["restoreIntoCluster", ofBackup, () => restoreIntoCluster(cluster, file, { ...options, id: 1n })],
+    [
+      "restoreIntoCluster",
+      ofBackup,
+      () => restoreIntoCluster(cluster, file, { ...options, id: 1n, restoredBefore: 0 }),
+    ],
   ];
 }
 

@@ -56,7 +56,10 @@ describe("a relative path keeps its meaning after process.chdir", () => {
     await moving(() => saveBackup(replica, "backup"), home);
     await moving(() => verifyBackup("backup"), home);
     const members = [{ id: 1, address: "127.0.0.1:7001" }];
-    await moving(() => restoreBackup("backup", { dataDir: "new", id: 1, clusterId: "new", members }), home);
+    await moving(
+      () => restoreBackup("backup", { dataDir: "new", id: 1, clusterId: "new", members, rehearsal: true }),
+      home,
+    );
     await replica.close();
     for (const [folder, clusterId] of [
       ["data", "embedders"],

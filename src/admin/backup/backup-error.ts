@@ -15,6 +15,7 @@ import type { StorageFaultCode } from "../../raft/storage/storage-fault.js";
  * - `noLeader`, `behind`, `unreachable`: no node could provide a current backup. Try again.
  * - `snapshotDamaged`: the node sent no snapshot.
  * - `incomplete`: some groups of a cluster could not be saved, or a group was not completely restored. The next attempt resumes.
+ *   Also for a backup that was saved, but may lack the groups of nodes that did not respond.
  * - `groupExists`: a group cannot be restored into a running cluster that has it.
  * - `interrupted`: the signal was aborted.
  * - `usage`: the options are invalid.
@@ -37,7 +38,7 @@ export type BackupErrorReason =
   | "usage"
   | StorageFaultCode;
 
-/** Thrown when a backup cannot be saved, verified or restored. The target file or folder is unchanged. */
+/** Thrown when a backup cannot be saved, verified or restored. The target is unchanged, unless the message says otherwise. */
 export class BackupError extends Error {
   override readonly name = "BackupError";
 

@@ -1,9 +1,9 @@
-// Describes a backup together with the tables of its database.
+// Verifies a backup, and describes it together with the tables of its database.
 
 import type { GroupId } from "../../raft/core/types.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError, damagedBackup } from "./backup-error.js";
-import { type BackupDescription, describeBackup } from "./backups.js";
+import { type BackupDescription, verifyBackup } from "./backups.js";
 import type { ClusterBackupOptions } from "./cluster/cluster-backup.js";
 import { groupFile } from "./cluster/manifest.js";
 import { type DatabaseContents, DatabaseScan, NoDatabase } from "./database-rows.js";
@@ -13,23 +13,20 @@ import { type OnProgress, progressOf } from "./state-format.js";
 
 export interface Survey {
   readonly backup: BackupDescription;
-  /** Undefined for another kind of state, and if the body is damaged. */
+  /** Undefined for another kind of state. */
   readonly database?: DatabaseContents;
-  /** What is wrong with the body. The description has a checksum of its own, so it is still valid. */
-  readonly damage?: string;
 }
 
-/** @throws BackupError if the description cannot be read */
+/** Reads and checks the whole backup. @throws BackupError */
 export function surveyBackup(file: string, onProgress: OnProgress): Promise<Survey> {
   return withUnpacked(file, onProgress, async (path) => {
-    const backup = await describeBackup(path, { onProgress });
+    const backup = await verifyBackup(path, { onProgress });
     if (backup.store !== undefined) return { backup };
     try {
       return { backup, database: await surveyDatabase(path, onProgress) };
     } catch (error) {
       if (error instanceof NoDatabase) return { backup };
-      const { message } = error instanceof BackupError ? error : damagedBackup(path, messageOf(error));
-      return { backup, damage: message.replace(path, () => file) };
+      throw error instanceof BackupError ? error : damagedBackup(path, messageOf(error));
     }
   });
 }

@@ -33,6 +33,6 @@ export function etcdRestoreAdvice(
   const advice =
     outdated || restoredBefore > 0
       ? "note: revisions are skipped and the history is not carried over: watches fail with `compacted`, and leases cannot be renewed"
-      : "warning: revisions continue exactly after this snapshot. If etcd served clients after it was saved, restore it with --outdated instead, or watches will miss changes";
+      : "note: revisions continue exactly after this snapshot, which is only right if etcd has served no client since (otherwise: --outdated)";
   return [...etcdNotes(backup), advice];
 }

@@ -65,5 +65,12 @@ export async function newBackup(
 }
 
 export function restoreOptions(dataDir: string, more: Partial<RestoreOptions> = {}): RestoreOptions {
-  return { dataDir, id: 1n, clusterId: "new", members: new Map([[1n, "127.0.0.1:1"]]), ...more };
+  return {
+    dataDir,
+    id: 1n,
+    clusterId: "new",
+    members: new Map([[1n, "127.0.0.1:1"]]),
+    restoredBefore: 0,
+    ...more,
+  };
 }

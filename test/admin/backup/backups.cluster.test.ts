@@ -58,7 +58,7 @@ test("restoring a follower's backup keeps the state and drops the old learners",
   const restored = await Promise.all(
     members.map(async (at) => {
       const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId: "new" };
-      await restoreBackup(file, { ...options, members });
+      await restoreBackup(file, { ...options, members, restoredBefore: 0 });
       return startWords(at, options);
     }),
   );
@@ -115,7 +115,16 @@ test.each<[string, Machine]>([
     const old = await start("old");
     await old.commands["add"]?.(5, { ...PATIENT, idempotencyKey: "first" });
     const file = join(folder, "backup");
-    const member = ["--id", "1", "--cluster-id", "new", "--data", join(folder, "new"), ...membersFlag([at])];
+    const member = [
+      "--id",
+      "1",
+      "--cluster-id",
+      "new",
+      "--data",
+      join(folder, "new"),
+      ...membersFlag([at]),
+      "--rehearsal",
+    ];
     for (const args of [
       ["save", file, "--endpoints", `${unreachable.address},${at.address}`, "--deadline-ms", "600000"],
       ["status", file],
@@ -156,7 +165,16 @@ test("the command restores the groups of a process from one backup each", async 
     files.push("--group", `${id}=${file}`);
   }
   await old.close();
-  const member = ["--id", "1", "--cluster-id", "new", "--data", join(folder, "new"), ...membersFlag(members)];
+  const member = [
+    "--id",
+    "1",
+    "--cluster-id",
+    "new",
+    "--data",
+    join(folder, "new"),
+    ...membersFlag(members),
+    "--rehearsal",
+  ];
   for (const wrong of [[], ["--group", "seven"], [...files, ...files]]) {
     expect((await runInProcess("snapshot", "restore", ...wrong, ...member)).status).toBe(2);
   }

@@ -40,7 +40,7 @@ function restart({ at, dataDir }: Pick<TestHost, "at" | "dataDir">, clusterId = 
 }
 
 async function recover({ dataDir }: TestHost, ...options: readonly string[]) {
-  return runInProcess("recover", dataDir, ...options);
+  return runInProcess("recover", dataDir, ...options, "--reuse-cluster-id");
 }
 
 async function reportsOf(survivors: readonly TestHost[]): Promise<string[]> {

@@ -178,23 +178,16 @@ test("an export of a database that has had no command names that cause", async (
   });
 });
 
-test("the status of a backup with a damaged body has its description, and a warning", async () => {
+test("the status of a backup with a damaged body fails", async () => {
   const { cluster, importRows } = await startDatabase();
   await importRows(LARGE_ROWS);
   await run(`snapshot save backup ${cluster}`);
-  const { stdout } = await run("snapshot status backup");
   const damaged = readFileSync("backup").fill("X", 5_000, 5_001);
   writeFileSync("damaged", damaged);
   writeFileSync("damaged.gz", gzipSync(damaged));
   for (const file of ["damaged", "damaged.gz"]) {
-    const stderr = expect.stringMatching(`^warning: ${file}: its checksum does not match.* snapshot verify`);
-    expect(await run(`snapshot status ${file}`)).toEqual({
-      status: ExitStatus.ok,
-      stdout: stdout.replace(/^(time|table) .*\n/gm, ""),
-      stderr,
-    });
-    const json = await run(`snapshot status ${file} --json`);
-    expect(json).toEqual({ status: ExitStatus.ok, stdout: expect.not.stringContaining("tables"), stderr });
+    const stderr = expect.stringMatching(`^error: .*${file}: its checksum does not match`);
+    expect(await run(`snapshot status ${file}`)).toEqual({ status: ExitStatus.failed, stdout: "", stderr });
   }
 });
 
@@ -315,9 +308,9 @@ test("with many groups, an export needs --group, and the status of a backup adds
   await run(`snapshot save large ${cluster}`);
   writeFileSync("large/group-2.backup", readFileSync("large/group-2.backup").fill("X", 5_000, 5_001));
   expect(await run("snapshot status large")).toEqual({
-    status: ExitStatus.ok,
-    stdout: expect.stringMatching(/\ngroups +1, 2\n$/),
-    stderr: expect.stringMatching(/group-2.backup: its checksum does not match.* snapshot verify/),
+    status: ExitStatus.failed,
+    stdout: "",
+    stderr: expect.stringMatching(/group-2.backup: its checksum does not match/),
   });
 });
 

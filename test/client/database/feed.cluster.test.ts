@@ -9,6 +9,7 @@ import { NO_LEADER, toConnectError } from "../../../src/protocol/connect-errors.
 import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";
 import { refusalOf, transportTo } from "../../support/calls.js";
+import { formWithMajority } from "../../support/early-forming.js";
 import { collect } from "../../support/iteration.js";
 import { addressesFor } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
@@ -63,6 +64,7 @@ describe.each(["a page", "a Node.js client"])("the feed of %s that has had no ch
 });
 
 test("a position is valid on a member that starts for the first time", async () => {
+  formWithMajority();
   const members = await addressesFor(3);
   const [one = expect.fail(), two = expect.fail(), late = expect.fail()] = members;
   const [replica] = await Promise.all([startShopNode(one, members), startShopNode(two, members)]);

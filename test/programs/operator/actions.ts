@@ -193,7 +193,13 @@ export class Actions {
       return voters.includes(machine.id) && running.length > voters.length / 2;
     };
     if (machine.replicas.length > 0 && machine.replicas.every(isAlive)) {
-      const { status } = await this.operator.run(["recover", machine.folder, "--confirm", cluster.clusterId]);
+      const { status } = await this.operator.run([
+        "recover",
+        machine.folder,
+        "--confirm",
+        cluster.clusterId,
+        "--reuse-cluster-id",
+      ]);
       if (status === 0) throw new Violation("recover has forked groups whose majority runs");
     }
     await cluster.start(machine);

@@ -42,7 +42,14 @@ async function restoreFrom(version: string): Promise<string> {
   const [file, folder] = [join(dir, "backup"), join(dir, "node")];
   await unpack(`${version}/backup`, file);
   const members = new Map([[1n, "127.0.0.1:7001"]]);
-  await restoreBackup(file, { dataDir: folder, id: 1n, clusterId: "old", members, reuseClusterId: true });
+  await restoreBackup(file, {
+    dataDir: folder,
+    id: 1n,
+    clusterId: "old",
+    members,
+    reuseClusterId: true,
+    restoredBefore: 0,
+  });
   return folder;
 }
 

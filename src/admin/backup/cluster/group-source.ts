@@ -3,7 +3,7 @@
 import { createClient } from "@connectrpc/connect";
 import { parseEndpoints } from "../../../client/endpoints.js";
 import { PlacementClient } from "../../../client/store/client.js";
-import { GroupState, RaftHostService } from "../../../gen/service_pb.js";
+import { RaftHostService } from "../../../gen/service_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { adviceOf, remedy } from "../../../raft/remedies/remedy.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
@@ -11,13 +11,13 @@ import { deletedGroups } from "../../../server/host/directory/entries.js";
 import { delay } from "../../../util/delay.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { systemClock } from "../../../util/system-clock.js";
-import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import { problemOf } from "../../hosts/survey.js";
 import { tunnelsOf } from "../../hosts/tunnels.js";
 import { BackupError, usage } from "../backup-error.js";
 import { DEFAULT_DEADLINE_MS, type SaveBackupOptions, saveBackup } from "../backups.js";
 import { type ClusterAccess, surveyCluster, withConnections } from "./cluster-access.js";
-import { type GroupListing, type GroupSource, openingGroups, type Silence } from "./save-groups.js";
+import { silentIn } from "./hidden-groups.js";
+import { type GroupListing, type GroupSource, openingGroups } from "./save-groups.js";
 
 type SourceOptions = Pick<SaveBackupOptions, "endpoint" | "signal">;
 
@@ -54,7 +54,7 @@ function groupSource(
     const only = responding.find(({ id }) => isSameAddress(addresses.get(id), endpoint));
     if (only === undefined) throw usage(`no node has the address ${endpoint} in its groups`);
     const replicas = survey.groups.filter(({ processId }) => processId === only.id);
-    return { clusterId, replicas, deleted, unreachable: [], unreachableEndpoints: [] };
+    return { clusterId, replicas, deleted, unreachable: [], unreachableEndpoints: [], mayHideGroup: false };
   };
 
   const list = async (): Promise<GroupListing> => {
@@ -78,7 +78,12 @@ function groupSource(
       if (endpoint === undefined) await awaitLeader(client, deadlineMs, signal);
       // Each group would otherwise wait for its leader's address until the deadline.
       const source = tunnels === undefined ? endpoint : members[0];
-      await saveBackup(client, file, { endpoint: source, allowStale: endpoint !== undefined, signal });
+      await saveBackup(client, file, {
+        endpoint: source,
+        allowStale: endpoint !== undefined,
+        overwrite: true,
+        signal,
+      });
     } finally {
       await client.close();
     }
@@ -99,18 +104,6 @@ function groupSource(
   };
 
   return { list, save, wasDeleted };
-}
-
-export function silentIn({ processes, groups }: HostSurvey): Pick<GroupListing, keyof Silence> {
-  const silent = processes.filter(({ metrics }) => metrics === undefined);
-  // Through a tunnel, a group can have members that the endpoint does not know, and that nobody has asked.
-  const running = groups.filter(({ state }) => state === GroupState.RUNNING);
-  const unasked = new Set(running.flatMap(({ voters, learners }) => [...voters, ...learners]));
-  for (const { id } of processes) unasked.delete(id);
-  return {
-    unreachable: [...silent.flatMap(({ id }) => (id === 0n ? [] : id)), ...unasked],
-    unreachableEndpoints: silent.flatMap(({ id, address }) => (id === 0n ? address : [])),
-  };
 }
 
 /** A group that has just been created, or has just lost its leader, needs a moment to elect one. */

@@ -10,7 +10,7 @@ import { rehearsalFile } from "../../../server/process/host-folder.js";
 import { writeSnapshot } from "../../../store/kv/disk/kv-snapshot-format.js";
 import { crc32 } from "../../../util/checksum.js";
 import { messageOf } from "../../../util/thrown.js";
-import { BackupError } from "../backup-error.js";
+import { BackupError, usage } from "../backup-error.js";
 import { BackupFile, BackupWriter } from "../file/backup-file.js";
 import { type RestoredMember, requireFreeSpace, withRestoredLog } from "../file/restore-backup.js";
 import { buildFolder, emptyTarget } from "../file/target-folder.js";
@@ -32,7 +32,7 @@ export interface EtcdRestoreRequest extends RestoredMember {
   /** Marks the folder, so that no client of another cluster switches to it. */
   readonly rehearsal?: boolean;
   /** True if etcd accepted writes after the snapshot. */
-  readonly outdated: boolean;
+  readonly outdated: boolean | undefined;
   readonly onProgress: OnProgress;
 }
 
@@ -68,8 +68,9 @@ export async function restoreEtcdSnapshot(path: string, request: EtcdRestoreRequ
   const { onProgress } = request;
   const target = await emptyTarget(request.dataDir);
   if (request.dryRun) return requireImportable(path, await verifyEtcdSnapshot(path, onProgress));
+  await requireKnownAge(path, request);
   // Normally the store continues exactly where etcd stopped. If other clusters have used later revisions, it skips them.
-  const restoredBefore = request.restoredBefore + Number(request.outdated);
+  const restoredBefore = request.restoredBefore + Number(request.outdated === true);
   const format = storeFormat(Math.max(restoredBefore - 1, 0));
   const restoredBody = restoredBefore === 0 ? (body: AsyncIterable<Uint8Array>) => body : format.restoredBody;
   return buildFolder(target, async (folder) => {
@@ -93,6 +94,18 @@ export async function restoreEtcdSnapshot(path: string, request: EtcdRestoreRequ
       await new DurableTextFile(rehearsalFile(folder), SILENT).write(summary.info.clusterId);
     return summary;
   });
+}
+
+/** Only a running etcd writes a file with a checksum, so clients may have seen later revisions. */
+async function requireKnownAge(path: string, request: EtcdRestoreRequest): Promise<void> {
+  if (request.outdated !== undefined || request.rehearsal === true || request.restoredBefore > 0) return;
+  const file = await BoltFile.open(path);
+  await file.close();
+  if (!file.hasChecksum) return;
+  throw usage(
+    "a running etcd has saved this snapshot. If any client reached etcd afterwards, pass --outdated (outdated: true), which ends all " +
+      "watches and leases. Otherwise pass --no-outdated (outdated: false), which continues its revisions",
+  );
 }
 
 /** @param scratch the folder for the index */

@@ -20,7 +20,14 @@ import { advertisedAddress } from "../../process/addresses.js";
 import { directoryFile } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { type MemberList, readId } from "../../process/node-options.js";
-import { deletedGroups, MAX_ZONE_LENGTH, mergeDeletions, mergeEntries, newerOperation } from "./entries.js";
+import {
+  deletedGroups,
+  MAX_ZONE_LENGTH,
+  mergeDeletions,
+  mergeEntries,
+  mergeSummaries,
+  newerOperation,
+} from "./entries.js";
 
 export interface DirectoryOptions {
   readonly zone: string;
@@ -30,7 +37,7 @@ export interface DirectoryOptions {
   readonly memberAddress: () => string | undefined;
 }
 
-type DirectoryChange = Partial<Pick<ProcessDirectory, "entries" | "operation">> & {
+type DirectoryChange = Partial<Pick<ProcessDirectory, "entries" | "operation" | "groupSummaries">> & {
   readonly deletions?: readonly GroupDeletion[];
 };
 
@@ -115,15 +122,20 @@ export class Directory {
    * @throws RaftNodeError `invalidArgument` for an invalid entry, or a file system error
    */
   async update(change: DirectoryChange): Promise<ProcessDirectory> {
-    const { options, network } = this.host;
     this.#merge(change);
+    // These records spread by themselves, and must not make the cluster remember a node that has left its last group.
+    if (!change.groupSummaries?.length || change.entries?.length) this.#listMembers();
+    const result = this.#current;
+    await this.#save();
+    return result;
+  }
+
+  #listMembers(): void {
+    const { options, network } = this.host;
     const listed = new Set(this.#current.entries.map(({ id }) => id));
     const members = this.peers().filter(({ id }) => !listed.has(id) && network.identities.isMember(id));
     const own = listed.has(options.id) ? [] : [firstEntry(options.id, this.ownAddress)];
     this.#merge({ entries: [...own, ...members.map(({ id, address }) => firstEntry(id, address))] });
-    const result = this.#current;
-    await this.#save();
-    return result;
   }
 
   /** Merges a peer's copy in the background. A failure is only logged, because the next exchange repeats the merge. */
@@ -134,7 +146,7 @@ export class Directory {
     );
   }
 
-  #merge({ entries: given = [], operation, deletions = [] }: DirectoryChange): void {
+  #merge({ entries: given = [], operation, deletions = [], groupSummaries = [] }: DirectoryChange): void {
     for (const entry of given) checkEntry(entry);
     if (deletions.some(({ group }) => group === 0n)) throw invalid("group 0 cannot be deleted");
     const { zone } = this;
@@ -144,7 +156,9 @@ export class Directory {
         ? { ...entry, zone, version: entry.version + 1n }
         : entry,
     );
-    if (entries.length > MAX_ENTRIES) throw invalid(`a cluster may have at most ${MAX_ENTRIES} nodes`);
+    const summaries = mergeSummaries([...this.#current.groupSummaries, ...groupSummaries]);
+    if (Math.max(entries.length, summaries.length) > MAX_ENTRIES)
+      throw invalid(`a cluster may have at most ${MAX_ENTRIES} nodes`);
     const stamped = operation && { ...operation, updatedMs: operation.updatedMs || BigInt(Date.now()) };
     const before = this.#deletions;
     this.#deletions = mergeDeletions(before, deletions);
@@ -152,6 +166,7 @@ export class Directory {
     const merged = create(ProcessDirectorySchema, {
       entries,
       deletions: [...this.#deletions],
+      groupSummaries: summaries,
       operation: newerOperation(this.#current.operation, stamped),
     });
     if (!equals(ProcessDirectorySchema, merged, this.#current)) this.#current = merged;

@@ -5,6 +5,7 @@ import { createHash } from "node:crypto";
 import {
   type DirectoryEntry,
   type GroupDeletion,
+  type NodeGroups,
   type OperationRecord,
   ProcessState,
 } from "../../../gen/service_pb.js";
@@ -52,6 +53,15 @@ export function mergeDeletions(
   return merged.length === known.length && merged.every((record, at) => record === known[at])
     ? known
     : merged;
+}
+
+/** Returns the newest record of each process, ordered by id. */
+export function mergeSummaries(records: readonly NodeGroups[]): NodeGroups[] {
+  const oldestFirst = records.toSorted(
+    (a, b) => Number(a.version - b.version) || b.fewestVoters - a.fewestVoters,
+  );
+  const newest = new Map(oldestFirst.map((record) => [record.node, record]));
+  return sortedIds(newest.keys()).flatMap((id) => newest.get(id) ?? []);
 }
 
 /** Returns the groups that are deleted in the whole cluster. */

@@ -53,8 +53,6 @@ export interface ReadinessOptions {
   readonly probeDisk: () => Promise<void>;
   /** The maximum number of committed but unapplied entries on a ready node. Default 5,000. */
   readonly maxApplyLag?: number | undefined;
-  /** @internal True if the node's `addresses` name other nodes too. */
-  readonly listsOtherNodes?: boolean | undefined;
 }
 
 const DEFAULT_MAX_APPLY_LAG = 5_000;

@@ -1,11 +1,21 @@
 // Backups of all groups of a cluster, by command and from code, with real processes.
 
 import { EventEmitter, once } from "node:events";
-import { copyFileSync, existsSync, mkdirSync, readdirSync, rmSync, utimesSync, writeFileSync } from "node:fs";
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from "node:fs";
 import { dirname, join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import {
+  describeClusterBackup,
   planClusterBackup,
   restoreClusterBackup,
   type SaveClusterBackupOptions,
@@ -48,7 +58,13 @@ async function smallCluster() {
 async function restoredWords(backup: string): Promise<(string[] | undefined)[]> {
   const [at] = await addressesFor(1);
   const dataDir = temporaryFolder();
-  await restoreClusterBackup(backup, { dataDir, id: at.id, clusterId: "restored", members: [at] });
+  await restoreClusterBackup(backup, {
+    dataDir,
+    id: at.id,
+    clusterId: "restored",
+    members: [at],
+    rehearsal: true,
+  });
   return wordsOf(await start(at, dataDir, "restored"));
 }
 
@@ -85,7 +101,18 @@ test("the CLI saves groups from several processes and restores them on new ones"
   const restored: Process[] = [];
   for (const at of addresses) {
     const data = temporaryFolder();
-    const restore = ["restore", backup, "--data", data, "--id", `${at.id}`, ...members, "--cluster-id"];
+    const restore = [
+      "restore",
+      backup,
+      "--data",
+      data,
+      "--id",
+      `${at.id}`,
+      ...members,
+      "--restored-before",
+      "0",
+      "--cluster-id",
+    ];
     expect(await snapshot(...restore, "shards")).toMatch(/^2: .*--reuse-cluster-id/);
     expect(await snapshot(...restore, "restored", "--dry-run")).toMatch(/^0: .*\nvoters 1, 2: groups 1, 2\n/);
     expect(await snapshot(...restore, "restored")).toMatch(/^0: /);
@@ -119,7 +146,7 @@ test("restored nodes that share no group know each other, at the addresses in `p
   const [corrected = "", ...others] = silent.sort();
   const members = [at, ...others.map((address, nth) => ({ id: BigInt(nth + 3), address }))];
   const dataDir = temporaryFolder();
-  await restoreClusterBackup(backup, { dataDir, id: at.id, clusterId: "restored", members });
+  await restoreClusterBackup(backup, { dataDir, id: at.id, clusterId: "restored", members, rehearsal: true });
   const { host } = await start(at, dataDir, "restored");
   const plan = await planClusterBackup({ ...access, endpoints: at.address }, `${backup}-2`);
   expect(plan).toMatchObject({ groups: [1n], unreachable: [3n] });
@@ -129,54 +156,92 @@ test("restored nodes that share no group know each other, at the addresses in `p
   expect(lines.join("\n")).toContain(` 3  ${corrected} `);
 });
 
-/** Saves a backup with the command, and returns its warnings and its JSON. */
-async function savedByCommand(endpoints: readonly string[]): Promise<{ notes: string; json: unknown }> {
+/** Saves a backup with the command, and returns its status, its notes and its files. */
+async function savedByCommand(endpoints: readonly string[]) {
   const file = join(temporaryFolder(), "backup");
   const flags = ["--json", "--deadline-ms", "20000", "--endpoints", endpoints.join()];
   const { status, lines, notes } = await runInProcess("snapshot", "save", file, ...flags);
-  expect(status, notes).toBe(0);
-  return { notes, json: JSON.parse(lines.join()) };
+  const json: unknown = status === 0 ? JSON.parse(lines.join()) : undefined;
+  const saved = statSync(file).isDirectory() ? [...(await describeClusterBackup(file)).groups.keys()] : [0n];
+  return { status, notes, json, saved };
 }
 
-test.each([1, 0])(
-  "every caller learns of a silent endpoint that the node of group %i does not know",
+/** Waits until the first process knows of the groups of the second. */
+async function untilPublished(reader: Process, { at }: Process, expected: object): Promise<void> {
+  const client = createClient(RaftHostService, transportTo(reader.at));
+  const summaries = async () => (await client.processes({ onlyAsked: true })).directory?.groupSummaries;
+  await expect.poll(summaries).toContainEqual(expect.objectContaining({ node: at.id, ...expected }));
+}
+
+test.each([1n, 0n])(
+  "a backup saves group %i, and fails if a silent endpoint that its node does not know may have others",
   async (id) => {
     const processes = await startCluster(2);
-    await Promise.all([create(processes.slice(0, 1), id, ["a"]), create(processes.slice(1), 2, ["b"])]);
+    await Promise.all([
+      create(processes.slice(0, 1), Number(id), ["a"]),
+      create(processes.slice(1), 2, ["b"]),
+    ]);
     const endpoints = processes.map(({ at }) => at.address);
     const aliases = endpoints.map((address) => address.replace("127.0.0.1", "localhost"));
     expect(await savedByCommand(aliases)).toMatchObject({ notes: "", json: { unreachable: [] } });
 
     await processes[1]?.host.close();
-    const unreachableEndpoints = endpoints.slice(1);
     expect(await savedByCommand(endpoints)).toMatchObject({
+      status: 1,
       notes: expect.stringContaining(`no response from ${endpoints[1]}:`),
-      json: { unreachable: ["0"], unreachableEndpoints },
+      saved: [id],
     });
-    const saved = await saveClusterBackup(
-      { endpoints, deadlineMs: 20_000 },
-      join(temporaryFolder(), "backup"),
-    );
-    expect(saved).toMatchObject({ unreachable: [0n], unreachableEndpoints });
-    expect(JSON.parse(JSON.stringify(saved))).toMatchObject({ unreachable: ["0"] });
+    const saving = saveClusterBackup({ endpoints, deadlineMs: 20_000 }, join(temporaryFolder(), "backup"));
+    await expect(saving).rejects.toMatchObject({ reason: "incomplete" });
   },
 );
 
-test("a backup warns of groups behind a silent node, and saves them once their nodes are listed", async () => {
+test.each([
+  { owner: "the silent node", ownerAt: 2, fewestVoters: 1, status: 1, saved: [1n] },
+  { owner: "another node", ownerAt: 0, fewestVoters: 3, status: 0, saved: [1n, 2n] },
+])(
+  "with one of three nodes down, a backup ends with $status if $owner has a group alone",
+  async ({ ownerAt, fewestVoters, status, saved }) => {
+    const processes = await startCluster(3);
+    const [first = expect.fail(), , silent = expect.fail()] = processes;
+    await create(processes, 1, ["a"]);
+    await create(processes.slice(ownerAt, ownerAt + 1), 2, ["b"]);
+    await untilPublished(first, silent, { fewestVoters });
+    await silent.host.close();
+    await first.host.group(1)?.write("c");
+    expect(await savedByCommand([first.at.address])).toMatchObject({ status, saved });
+  },
+);
+
+test("a backup fails for groups behind a silent node, and saves them once their nodes are listed", async () => {
   const processes = await startCluster(5);
+  const [first = expect.fail(), , silent = expect.fail()] = processes;
   await Promise.all([create(processes.slice(0, 3), 1, ["a"]), create(processes.slice(2), 2, ["b"])]);
-  await processes[2]?.host.close();
+  await untilPublished(first, silent, { members: [1n, 2n, 3n, 4n, 5n] });
+  await silent.host.close();
   await expect
     .poll(() => processes.filter(({ host }) => [1, 2].some((id) => host.group(id)?.node.isLeader)))
     .toHaveLength(2);
   const endpoints = processes.map(({ at }) => at.address);
   expect(await savedByCommand(endpoints.slice(0, 1))).toMatchObject({
-    notes: expect.stringMatching(/no response from node 3: .*nodes that only they know.*--endpoints/),
-    json: { groups: [{ id: "1" }], unreachable: ["3"], unreachableEndpoints: [] },
+    status: 1,
+    notes: expect.stringContaining("no response from node 3, node 4, node 5"),
+    saved: [1n],
   });
   expect(await savedByCommand(endpoints)).toMatchObject({
     json: { groups: [{ id: "1" }, { id: "2" }], unreachable: ["3"], unreachableEndpoints: [] },
   });
+});
+
+test("a backup fails if two groups have the same id", async () => {
+  const processes = await startCluster(2);
+  for (const { host, at } of processes) {
+    const group = await host.createGroup({ id: 2, members: [at] });
+    await group.write(`on ${at.id}`);
+  }
+  const access = { endpoints: processes.map(({ at }) => at.address), deadlineMs: 20_000 };
+  const saving = saveClusterBackup(access, join(temporaryFolder(), "backup"));
+  await expect(saving).rejects.toThrow("lead separate groups with this id");
 });
 
 test("a backup reports a node that goes silent while it is saved", async () => {
@@ -246,7 +311,7 @@ test("through a tunnel, the groups of its node are saved, and other commands say
     ["leader balance", 1, needs],
     ["leader transfer 1", 1, needs],
     ["group delete 1 --confirm shards", 1, needs],
-    [`group restore 3 ${backup} --from-group 1`, 1, needs],
+    [`group restore 3 ${backup} --from-group 1 --restored-before 0`, 1, needs],
   ] as const) {
     const ended = await runInProcess(...command.split(" "), "-e", "tunnel:1");
     expect([ended.status, ended.lines.join("\n") + ended.notes], command).toEqual([
@@ -277,7 +342,7 @@ test("no group is saved from another cluster at the members' addresses", async (
   await expect(saveClusterBackup(access, backup, { except: [1, 5] })).rejects.toThrow(/group 0: .*cluster/);
 });
 
-test("an interrupted backup resumes, and saves a group again if it has split since", async () => {
+test("an interrupted backup resumes, and saves a group again if it has changed since", async () => {
   const { only, access, backup } = await smallCluster();
   const stop = new AbortController();
   const interrupted = saveClusterBackup(access, backup, {
@@ -295,6 +360,8 @@ test("an interrupted backup resumes, and saves a group again if it has split sin
   utimesSync(savedFile, new Date(), new Date());
   expect((await planClusterBackup(access, backup)).saved).toEqual([1n]);
 
+  await only.host.group(1)?.write("c");
+  expect((await planClusterBackup(access, backup)).saved, "a changed group is saved again").toEqual([]);
   await only.host.group(1)?.write("split");
   // The new group's members no longer show which group is its parent.
   const [, other] = await addressesFor(2);
@@ -302,7 +369,7 @@ test("an interrupted backup resumes, and saves a group again if it has split sin
   await only.host.group(2)?.write("y");
   await only.host.group(2)?.node.addLearner(learner.at.id, learner.at.address);
   await saveClusterBackup(access, backup);
-  expect(await restoredWords(backup)).toEqual([["a"], ["z", "y"], ["b"]]);
+  expect(await restoredWords(backup)).toEqual([["a", "c"], ["z", "y"], ["b"]]);
 });
 
 test("a backup is not replaced by one that lacks a group, unless that was deleted or is left out", async () => {
@@ -322,6 +389,7 @@ test("a backup is not replaced by one that lacks a group, unless that was delete
   await second.host.close();
   await expect(save()).rejects.toThrow("the only copy of group 3,");
   expect(readdirSync(backup)).toContain("group-3.backup");
+  access.endpoints.pop();
   expect(await save({ except: [3] })).toEqual([1n]);
 });
 
@@ -382,7 +450,8 @@ test("a group without quorum fails the backup unless excluded or read from a nam
   const savedFile = join(`${backup}.partial`, "group-1.backup");
   utimesSync(savedFile, 0, 0);
   expect((await planClusterBackup(access, backup)).saved, "one old file expires the attempt").toEqual([]);
-  expect([...(await saveClusterBackup(access, backup, { except: [9] })).groups.keys()]).toEqual([1n, 5n]);
+  await expect(saveClusterBackup(access, backup, { except: [9] })).rejects.toThrow("no response from node 2");
+  expect([...(await describeClusterBackup(backup)).groups.keys()]).toEqual([1n, 5n]);
   const stale = await saveClusterBackup(access, backup, { overwrite: true, endpoint: only.at.address });
   expect([...stale.groups.keys()]).toEqual([1n, 5n, 9n]);
 });

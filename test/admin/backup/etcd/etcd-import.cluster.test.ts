@@ -40,7 +40,7 @@ function fileOf(bytes: Buffer): string {
 }
 
 function restoreBeside(file: string, options: Partial<RestoreOptions> = {}) {
-  return restoreBackup(file, restoreOptions(join(dirname(file), "data"), options));
+  return restoreBackup(file, restoreOptions(join(dirname(file), "data"), { outdated: false, ...options }));
 }
 
 /** Restores a recorded file, starts a node, and returns its address. */
@@ -219,4 +219,21 @@ describe("dry runs and rejected restores", () => {
     });
     expect(readdirSync(dirname(file))).toEqual(["snapshot.db"]);
   });
+});
+
+test("a snapshot that a running etcd has saved is restored only if it is known whether it is outdated", async () => {
+  const file = fileOf(recorded("empty.db"));
+  await expect(restoreBeside(file, { outdated: undefined })).rejects.toThrow(/--outdated.*--no-outdated/);
+  const node = [
+    "--data",
+    join(dirname(file), "data"),
+    "--id",
+    "1",
+    "--members",
+    "1=a:1",
+    "--cluster-id",
+    "new",
+  ];
+  const flags = [...node, "--restored-before", "0", "--no-outdated"];
+  expect(await runInProcess("snapshot", "restore", file, ...flags)).toMatchObject({ status: 0 });
 });

@@ -41,7 +41,7 @@ function headerOnly(header: MessageInitShape<typeof KvSnapshotHeaderSchema>): Bu
   return Buffer.concat([head, payload]);
 }
 
-test("snapshot status prints the description, and only verify reads the whole file", async () => {
+test("snapshot status prints the description, and fails for a damaged file as verify does", async () => {
   const members = [
     { id: 1n, address: "a:1", learner: false },
     { id: 2n, address: "b:1", learner: true },
@@ -73,7 +73,7 @@ test("snapshot status prints the description, and only verify reads the whole fi
   expect(JSON.parse((await outputOf("verify", "--json")).join())).toEqual({ ...contents, sound: true });
 
   const { file: damaged } = await newBackup({ index: INDEX + 1n });
-  expect((await runInProcess("snapshot", "status", damaged)).status).toBe(0);
+  expect((await runInProcess("snapshot", "status", damaged)).status).toBe(1);
   expect(await runInProcess("snapshot", "verify", damaged)).toMatchObject({
     status: 1,
     lines: [],
@@ -258,7 +258,7 @@ test("verify and restore reject a backup whose last body byte is damaged", async
   const refusal = [1, { error: { reason: "backupDamaged" } }];
   expect(await said("verify", file)).toMatchObject(refusal);
   const node = ["--id", "1", "--data", join(folder, "node"), "--members", "1=a:1", "--cluster-id", "new"];
-  expect(await said("restore", file, ...node)).toMatchObject(refusal);
+  expect(await said("restore", file, ...node, "--rehearsal")).toMatchObject(refusal);
   expect(readdirSync(folder)).toEqual(["backup"]);
 });
 
@@ -355,7 +355,7 @@ test("snapshot restore honours --members and --reuse-cluster-id", async () => {
   const restore = async (id: string, clusterId: string, ...options: readonly string[]) => {
     const node = ["--id", id, "--data", join(folder, id), "--members", "1=a:1,2=b:1"];
     const { status, lines } = await runInProcess(
-      ...words`snapshot restore ${file} --cluster-id ${clusterId} --json`,
+      ...words`snapshot restore ${file} --cluster-id ${clusterId} --restored-before 0 --json`,
       ...node,
       ...options,
     );

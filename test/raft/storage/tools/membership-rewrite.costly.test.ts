@@ -61,7 +61,7 @@ async function logFolder(): Promise<string> {
 }
 
 async function rewriteTo(dir: string, options: RecoverOptions): Promise<void> {
-  await recoverNode(dirname(dir), options);
+  await recoverNode(dirname(dir), { reuseClusterId: true, ...options });
   expect(openFiles(dir)).toEqual([]);
 }
 

@@ -263,7 +263,7 @@ test("a mark that a full disk has not taken proves nothing at the next start", (
 test("after a recovery, only an operator skips a command that the lost member may have acknowledged", async () => {
   const [one, two] = await waiting();
   await Promise.all([one.crash(), two.crash()]);
-  await recoverNode(one.dataDir, { force: true });
+  await recoverNode(one.dataDir, { force: true, reuseClusterId: true });
   await one.start();
   expect(await one.ask(Step.PROMISE)).toBe(false);
   const endpoints = ["--endpoints", one.at.address];

@@ -183,7 +183,7 @@ test("a client rejects a rehearsal at its only address, and continues in a resto
   await stranger.close();
 
   const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId: "restored" };
-  await restoreBackup(file, { ...options, members });
+  await restoreBackup(file, { ...options, members, restoredBefore: 0 });
   const restored = await startWritable(at, options);
   await write("b");
   expect(restored.stateMachine.text).toBe("ab");
@@ -212,7 +212,7 @@ test.each([
     await leader.close();
     const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId, members };
     if (!successor.startsWith("a fresh"))
-      await restoreBackup(file, { ...options, rehearsal: end === "otherCluster" });
+      await restoreBackup(file, { ...options, restoredBefore: 0, rehearsal: end === "otherCluster" });
     await startWritable(at, options);
 
     const follow = async (): Promise<string> => {
