@@ -57,7 +57,7 @@ test("a client holds and releases a lease, and gets the errors of a replica", as
     name: "CommandRejected",
     code: "notFound",
   });
-  await expect(hold("w2", 10)).rejects.toMatchObject({
+  await expect(hold("w2", Number.POSITIVE_INFINITY)).rejects.toMatchObject({
     code: "invalidArgument",
     message: expect.stringContaining("ttlMs"),
   });

@@ -1,7 +1,7 @@
 // Keeps a leader from running a command without a field that only the sender's release declares. Callers often pass fields that no
 // release declares, such as a whole row, so the request lists those in its field `undeclared`. The leader may drop only them.
 
-import { type Fields, isObject } from "../../../protocol/values/object-kinds.js";
+import { contentsOf, type Fields, isObject } from "../../../protocol/values/object-kinds.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { parseJson } from "../../../util/json.js";
 import { abridged } from "../../../util/shown.js";
@@ -22,7 +22,7 @@ export function withUndeclared(text: string, undeclared: FieldPaths): string {
   const place = firstObjectIn(root);
   if (place === undefined) return text;
   const { parent, at, object } = place;
-  const tagged = Object.hasOwn(object, "$") ? object : { $: "object", v: Object.entries(object).flat() };
+  const tagged = Object.hasOwn(object, "$") ? object : { $: "object", v: contentsOf(object, "object") };
   parent[at] = { ...tagged, [FIELD]: [...undeclared] };
   return JSON.stringify(root[0]);
 }
