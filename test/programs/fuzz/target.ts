@@ -151,7 +151,10 @@ export class Target {
     const growth = this.rssMib() - this.#idleMib;
     if (growth > MAX_GROWTH_MIB) throw new TargetFailed(`the node's memory grew by ${growth.toFixed(0)} MiB`);
     if (!this.#isAlone) return;
-    if (mayHaveChanged) await this.#writeCanaries();
+    if (mayHaveChanged) {
+      await this.#revokeLeases();
+      await this.#writeCanaries();
+    }
     await this.#requireCanaries();
   }
 
@@ -177,6 +180,14 @@ export class Target {
         response.resume();
         resolve(response.statusCode);
       }).once("error", reject);
+    });
+  }
+
+  /** A lease makes the node write checkpoints by itself, which would look like the work of the next unauthorized caller. */
+  async #revokeLeases(): Promise<void> {
+    await this.#withClient(async (client) => {
+      const call = { deadlineMs: HEALTH_MS };
+      for (const { id } of await client.leases(call)) await client.revokeLease(id, call);
     });
   }
 
