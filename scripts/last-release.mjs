@@ -54,6 +54,9 @@ const OTHER_TITLES = [
   "simulation finds",
   "when installed by",
   "10,000 remote commands",
+  // The release's example lacks `peerNames`, which the changelog asks for, and its script gives the nodes the real home folder.
+  "with certificates and tokens serves only",
+  "npm run example checks",
   // These suites of while-held run no example, and use internal classes of the release.
   "^(a run that has not been aborted|after a lapse|a stop|the call) ",
 ];
