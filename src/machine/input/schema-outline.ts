@@ -8,6 +8,8 @@ import type { StandardSchema } from "./standard-schema.js";
 export interface Outline {
   /** The parts for each field that one of its objects declares. Undefined if it has no object. */
   readonly fields: ReadonlyMap<string, readonly object[]> | undefined;
+  /** The fields that every variant of a union declares. */
+  readonly certainFields: ReadonlySet<string> | undefined;
   /** The parts for the items of an array, a tuple, a record, a map or a set. */
   readonly items: readonly object[];
   /** Whether one of its objects keeps further fields, as `z.looseObject` does. */
@@ -63,16 +65,20 @@ export class SchemaOutlines {
     return outline;
   }
 
+  /** Whether the schema declares the field at a path, whichever variants apply. The path includes indexes and keys of records. */
+  declares([name, ...rest]: readonly string[], part = this.root): boolean {
+    if (name === undefined) return true;
+    const { fields, certainFields, items } = this.of(part);
+    const isDeclared = fields === undefined ? rest.length > 0 : certainFields?.has(name) === true;
+    const parts = fields?.get(name) ?? items;
+    return isDeclared && parts.length > 0 && parts.every((inner) => this.declares(rest, inner));
+  }
+
   #read(part: object): Outline {
     const definitions = new Set([definitionOf(part)]);
     for (const definition of definitions) {
       if (definitions.size >= MAX_WRAPPED_PARTS) break;
-      const inner = [
-        ...membersOf(definition, WRAPPED),
-        lazyPartOf(definition),
-        this.#referencedBy(definition),
-      ];
-      for (const each of inner.filter(isObject)) definitions.add(definitionOf(each));
+      for (const each of this.#wrappedBy(definition)) definitions.add(definitionOf(each));
     }
     const all = [...definitions];
     const shapes = all.flatMap((definition) => membersOf(definition, FIELDS));
@@ -81,9 +87,32 @@ export class SchemaOutlines {
       fields.set(name, [...(fields.get(name) ?? []), field].filter(isObject));
     return {
       fields: shapes.length === 0 ? undefined : fields,
+      certainFields: this.#certainFieldsOf(part, new Set()),
       items: all.flatMap((definition) => membersOf(definition, ITEMS)),
       isLoose: all.some(isLoose),
     };
+  }
+
+  #wrappedBy(definition: Fields): object[] {
+    const indirect = [lazyPartOf(definition), this.#referencedBy(definition)];
+    return [...membersOf(definition, WRAPPED), ...indirect.filter(isObject)];
+  }
+
+  /** Returns the fields that a part declares whichever variant applies, or undefined if it has no object. */
+  #certainFieldsOf(part: object, seen: Set<object>): ReadonlySet<string> | undefined {
+    const definition = definitionOf(part);
+    if (seen.has(part)) return undefined;
+    if (seen.size >= MAX_WRAPPED_PARTS) return new Set();
+    seen.add(part);
+    const sets = [
+      ...membersOf(definition, FIELDS).map((shape) => new Set(Object.keys(shape))),
+      ...this.#wrappedBy(definition).flatMap((inner) => this.#certainFieldsOf(inner, seen) ?? []),
+    ];
+    if (sets.length === 0) return undefined;
+    const names = sets.flatMap((set) => [...set]);
+    return new Set(
+      isIntersection(definition) ? names : names.filter((name) => sets.every((set) => set.has(name))),
+    );
   }
 
   /** Follows a reference of JSON Schema, such as `#/$defs/node`. */
@@ -122,6 +151,10 @@ function isLoose({ type, unknownKeys, catchall, properties, additionalProperties
   if (!isObject(catchall)) return properties !== undefined && additionalProperties !== false;
   const rest = definitionOf(catchall);
   return rest["type"] !== "never" && rest["typeName"] !== "ZodNever";
+}
+
+function isIntersection({ type, left, allOf }: Fields): boolean {
+  return type === "intersect" || left !== undefined || allOf !== undefined;
 }
 
 function unlessThrown<T>(read: () => T): T | undefined {

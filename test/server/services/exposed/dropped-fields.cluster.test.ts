@@ -1,4 +1,4 @@
-// A field that `expose.authorize` sets, and that the input's schema drops.
+// A field that `expose.authorize` sets, and that the input's schema drops or a caller can replace.
 
 import { UninterpretedOptionSchema } from "@bufbuild/protobuf/wkt";
 import { Code } from "@connectrpc/connect";
@@ -6,7 +6,7 @@ import { type } from "arktype";
 import * as v from "valibot";
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
-import { defineDatabase } from "../../../../src/index.js";
+import { defineDatabase, defineMachine } from "../../../../src/index.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { startShop } from "../../../client/database/shop.js";
 
@@ -17,46 +17,62 @@ const PART = { namePart: "a", isExtension: false };
 const adding = (fields: object) => (input: object) => ({ input: { ...input, ...fields } });
 const addTenant = adding({ tenant: "own" });
 
-const CASES: Record<
-  string,
-  [verdict: "kept" | "unclear" | "dropped", schema: object, hook: (input: object) => unknown]
-> = {
-  zod: ["dropped", byId, addTenant],
-  valibot: ["dropped", v.object({ tenantId: v.string() }), addTenant],
-  async: ["dropped", byId.refine(async () => true), addTenant],
-  transformed: ["dropped", byId.transform(({ tenantId }) => tenantId), addTenant],
-  sameValue: ["dropped", byId, adding({ tenant: "other" })],
-  inPlace: ["dropped", byId, (input) => Reflect.set(input, "tenant", "own")],
-  nested: ["dropped", z.object({ items: z.array(byId.partial()) }), adding({ items: [{ tenant: "own" }] })],
-  protobuf: ["dropped", UninterpretedOptionSchema, addTenant],
-  nestedProtobuf: ["dropped", UninterpretedOptionSchema, adding({ name: [{ ...PART, tenant: "own" }] })],
-  copiedFirst: ["unclear", z.preprocess((input) => ({ ...Object(input) }), byId), addTenant],
-  converted: ["unclear", byName.transform(({ tenant }) => tenant.length), addTenant],
-  known: ["kept", byName, addTenant],
-  arktype: ["kept", type({ tenant: "string.upper" }), addTenant],
-  unknownToArktype: ["kept", type({ tenantId: "string" }), addTenant],
-  loose: ["kept", byId.loose(), addTenant],
-  knownProtobuf: ["kept", UninterpretedOptionSchema, adding({ identifierValue: "", name: [PART] })],
-  renamed: ["kept", byName.transform(({ tenant }) => ({ tenantId: tenant })), addTenant],
-  cloned: ["kept", byName, (input) => addTenant(structuredClone(input))],
-  wrapped: ["kept", byName.extend({ data: byId }), (data) => addTenant({ data })],
-  shifted: ["kept", z.object({ rows: z.array(z.object({})) }), adding({ rows: [{}, ...SENT.rows] })],
-  misplaced: ["dropped", z.object({ rows: z.array(byName) }), adding({ tenant: "sent" })],
+const CASES: Record<string, [verdict: "kept" | "dropped", schema: object, hook: (input: object) => unknown]> =
+  {
+    zod: ["dropped", byId, addTenant],
+    valibot: ["dropped", v.object({ tenantId: v.string() }), addTenant],
+    async: ["dropped", byId.refine(async () => true), addTenant],
+    transformed: ["dropped", byId.transform(({ tenantId }) => tenantId), addTenant],
+    sameValue: ["dropped", byId, adding({ tenant: "other" })],
+    inPlace: ["dropped", byId, (input) => Reflect.set(input, "tenant", "own")],
+    nested: ["dropped", z.object({ items: z.array(byId.partial()) }), adding({ items: [{ tenant: "own" }] })],
+    protobuf: ["dropped", UninterpretedOptionSchema, addTenant],
+    nestedProtobuf: ["dropped", UninterpretedOptionSchema, adding({ name: [{ ...PART, tenant: "own" }] })],
+    union: ["dropped", z.union([byName.extend({ id: z.number() }), byId]), addTenant],
+    copiedFirst: ["dropped", z.preprocess((input) => ({ ...Object(input) }), byId), addTenant],
+    converted: ["kept", byName.transform(({ tenant }) => tenant.length), addTenant],
+    known: ["kept", byName, addTenant],
+    arktype: ["kept", type({ tenant: "string.upper" }), addTenant],
+    unknownToArktype: ["dropped", type({ tenantId: "string" }), addTenant],
+    loose: ["dropped", byId.loose(), addTenant],
+    anything: ["dropped", z.unknown(), addTenant],
+    first: ["dropped", byName, (input) => ({ input: { tenant: "own", ...input } })],
+    firstButChecked: [
+      "kept",
+      byName,
+      (input) => !("tenant" in input) && { input: { tenant: "own", ...input } },
+    ],
+    firstOfChosen: ["kept", byName, (input) => ({ input: { tenant: "own", rows: Object(input).rows } })],
+    knownToLoose: ["kept", byName.loose(), addTenant],
+    variant: ["kept", z.union([z.object({ id: z.number() }), byName]), addTenant],
+    preprocessed: [
+      "kept",
+      z.preprocess((input) => ({ tenantId: `${Object(input).tenant}!` }), byId),
+      addTenant,
+    ],
+    metadata: ["kept", z.object({ meta: z.unknown() }), adding({ meta: { tenant: "own" } })],
+    knownProtobuf: ["kept", UninterpretedOptionSchema, adding({ identifierValue: "", name: [PART] })],
+    renamed: ["kept", byName.transform(({ tenant }) => ({ tenantId: tenant })), addTenant],
+    cloned: ["kept", byName, (input) => addTenant(structuredClone(input))],
+    wrapped: ["kept", byName.extend({ data: byId }), (data) => addTenant({ data })],
+    shifted: ["kept", z.object({ rows: z.array(z.object({})) }), adding({ rows: [{}, ...SENT.rows] })],
+    misplaced: ["dropped", z.object({ rows: z.array(byName) }), adding({ tenant: "sent" })],
+  };
+
+const KINDS = {
+  "a database": (definition: object) => defineDatabase(Object({ tables: {}, ...definition })),
+  "a machine in memory": (definition: object) =>
+    defineMachine(Object({ initial: () => ({}), ...definition })),
 };
 
-test.each([true, false])(
-  "with strict: %s, a dropped field causes one warning, and fails only a strict call",
-  async (strict) => {
+test.each(Object.entries(KINDS))(
+  "%s refuses a call whose field has no effect, and warns once",
+  async (_, define) => {
     const [apply, warn] = [vi.fn(), vi.fn()];
-    const each = (define: (input: object) => unknown) =>
-      Object(Object.fromEntries(Object.entries(CASES).map(([name, [, input]]) => [name, define(input)])));
-    const definition = {
-      tables: {},
-      commands: each((input) => ({ input, apply })),
-      queries: each(() => apply),
-    };
+    const each = (make: (input: object) => unknown) =>
+      Object(Object.fromEntries(Object.entries(CASES).map(([name, [, input]]) => [name, make(input)])));
     const { db } = await startShop({
-      machine: Object(defineDatabase({ ...(strict && { strict }), ...definition })),
+      machine: Object(define({ commands: each((input) => ({ input, apply })), queries: each(() => apply) })),
       expose: {
         commands: Object(Object.keys(CASES)),
         queries: each((input) => ({ input })),
@@ -66,7 +82,7 @@ test.each([true, false])(
     });
     for (const [name, [verdict]] of Object.entries(CASES)) {
       apply.mockClear();
-      const fails = strict && verdict === "dropped";
+      const fails = verdict === "dropped";
       for (const calls of [db.commands, db.queries, db.commands]) {
         const call = Object(calls)[name](SENT);
         if (!fails) await call;
@@ -80,21 +96,19 @@ test.each([true, false])(
       const warned = warn.mock.calls
         .map(([{ call }]) => String(call))
         .filter((call) => call.endsWith(` ${name}`));
-      expect(warned).toEqual(verdict === "kept" ? [] : [`command ${name}`, `query ${name}`]);
+      expect(warned).toEqual(fails ? [`command ${name}`, `query ${name}`] : []);
     }
   },
 );
 
 /** Returns a command and a query that respond with their parsed input, behind a hook. */
 async function echoes(
-  strict: boolean,
-  input: z.ZodType,
-  hook = addTenant,
-): Promise<((input: object) => Promise<unknown>)[]> {
+  input: object,
+  hook: (input: object) => unknown = addTenant,
+): Promise<((input: object | undefined) => Promise<unknown>)[]> {
   const apply = (_: unknown, parsed: unknown): unknown => parsed;
-  const definition = { strict, tables: {}, commands: { echo: { input, apply } }, queries: { echo: apply } };
   const { db } = await startShop({
-    machine: Object(defineDatabase(definition)),
+    machine: Object(KINDS["a database"]({ commands: { echo: { input, apply } }, queries: { echo: apply } })),
     expose: Object({
       commands: ["echo"],
       queries: { echo: { input } },
@@ -105,38 +119,63 @@ async function echoes(
   return [Object(db.commands).echo, Object(db.queries).echo];
 }
 
-test.each([true, false])("with strict: %s, a schema changes a value in place only once", async (strict) => {
+test("a schema that runs again changes a value in place only once", async () => {
   const at = z.date().transform((date) => date.setTime(date.getTime() + 1));
-  for (const echo of await echoes(strict, byName.extend({ at })))
+  for (const echo of await echoes(z.union([z.object({ id: z.number() }), byName.extend({ at })])))
     expect(await echo({ at: new Date(0) })).toMatchObject({ at: 1 });
 });
 
-test("without strict, a schema may accept each value only once", async () => {
-  const unused = new Set([0, 1]);
-  const calls = await echoes(
-    false,
-    byName.extend({ code: z.number().refine((code) => unused.delete(code)) }),
-  );
-  for (const [code, echo] of calls.entries()) expect(await echo({ code })).toMatchObject({ code });
+test.for<[string, (isUnused: (code: number) => boolean) => object]>([
+  ["an object", (check) => byName.extend({ code: z.number().refine(check) })],
+  [
+    "a transform",
+    (check) => byName.extend({ code: z.number().refine(check) }).transform(({ code }) => ({ code })),
+  ],
+  ["an intersection", (check) => byName.and(z.object({ code: z.number().refine(check) }))],
+  [
+    "a union",
+    (check) =>
+      z.union([byName.extend({ id: z.number() }), byName.extend({ code: z.number().refine(check) })]),
+  ],
+  ["Valibot", (check) => v.object({ tenant: v.string(), code: v.pipe(v.number(), v.check(check)) })],
+  ["ArkType", (check) => type({ tenant: "string", code: type.number.narrow(check) })],
+])("a correct hook and its schema run once for each call: %s", async ([, schemaOf]) => {
+  const [check, hook] = [vi.fn(() => true), vi.fn(addTenant)];
+  for (const echo of await echoes(schemaOf(check), hook))
+    expect(await echo({ code: 7 })).toMatchObject({ code: 7 });
+  expect([check.mock.calls.length, hook.mock.calls.length]).toEqual([2, 2]);
+});
+
+test.for([[undefined], [{}]])(
+  "a field before the input %j is refused, also once a caller sends it",
+  async ([sent]) => {
+    for (const echo of await echoes(byName, (input) => ({ input: { tenant: "own", ...input } })))
+      for (const input of [sent, { tenant: "other" }])
+        await expect(echo(input)).rejects.toThrow("put it after ...input");
+  },
+);
+
+test("a correct hook is asked about an empty input only once more", async () => {
+  const hook = vi.fn(addTenant);
+  const [echo] = await echoes(byName, hook);
+  for (const input of [{}, undefined, {}]) expect(await echo?.(input)).toEqual({ tenant: "own" });
+  expect(hook).toHaveBeenCalledTimes(4);
 });
 
 // Vitest fails the run at an unhandled rejection, which would end a real process.
-test("without strict, two asynchronous checks may throw when they see a value again", async () => {
+test("two asynchronous checks may throw when they see a value again", async () => {
   const onlyOnce = () => {
     const unused = new Set([0, 1]);
     return async (code: number) => unused.delete(code) || Promise.reject(new Error("the code is used up"));
   };
-  const calls = await echoes(
-    false,
-    byName.extend({ code: z.number().refine(onlyOnce()).refine(onlyOnce()) }),
-  );
+  const calls = await echoes(byName.extend({ code: z.number().refine(onlyOnce()).refine(onlyOnce()) }));
   for (const [code, echo] of calls.entries()) expect(await echo({ code })).toMatchObject({ code });
 });
 
 test("a refused call does not affect later ones", async () => {
   const input = z.object({ items: z.array(z.object({})) });
   const lowerCase = (sent: object) => ({ input: JSON.parse(JSON.stringify(sent).toLowerCase()) });
-  for (const echo of await echoes(true, input, lowerCase)) {
+  for (const echo of await echoes(input, lowerCase)) {
     await expect(echo({ items: [{ NOTE: 1 }] })).rejects.toMatchObject({ code: Code.PermissionDenied });
     expect(await echo({ items: [{ note: 1 }] })).toEqual({ items: [{}] });
   }

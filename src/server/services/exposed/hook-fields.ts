@@ -1,0 +1,96 @@
+// Finds the fields of an input that `expose.authorize` has set, by comparing it with what the caller has sent.
+
+import { type Fields, isObject, setField } from "../../../protocol/values/object-kinds.js";
+import { copyResult, encodeValue } from "../../../protocol/values/plain-data.js";
+
+export interface HookField {
+  readonly path: readonly string[];
+  value: unknown;
+  isRead: boolean;
+}
+
+interface WatchedInput {
+  readonly copy: unknown;
+  readonly fields: readonly HookField[];
+}
+
+/** A caller's input before the hook has changed it. A place is a path without the indexes of arrays, which a hook may filter or sort. */
+interface Originals {
+  readonly valuesAt: Map<string, Set<unknown>>;
+  /** An object keeps its place if the hook moves it. */
+  readonly placeOf: Map<object, string>;
+}
+
+const MAX_PLACE_LENGTH = 300;
+
+function hasFields(value: unknown): value is Fields {
+  return Array.isArray(value) ? value.some(isObject) : isRecord(value);
+}
+
+export function isRecord(value: unknown): value is Fields {
+  return Object.prototype.toString.call(value) === "[object Object]";
+}
+
+export function originalsOf(sent: unknown): Originals {
+  const { valuesAt, placeOf }: Originals = { valuesAt: new Map(), placeOf: new Map() };
+  const visit = (value: unknown, place: string): void => {
+    if (hasFields(value)) {
+      placeOf.set(value, place);
+      for (const [name, item] of Object.entries(value)) visit(item, placeIn(value, place, name));
+    } else valuesAt.set(place, (valuesAt.get(place) ?? new Set()).add(comparable(value)));
+  };
+  visit(sent, "");
+  return { valuesAt, placeOf };
+}
+
+/** Only the end of a place is kept, because one long name would otherwise be repeated for every field below it. */
+function placeIn(parent: Fields, place: string, name: string): string {
+  return Array.isArray(parent) ? place : `${place}.${name}`.slice(-MAX_PLACE_LENGTH);
+}
+
+/** Lets a set find the copy of a value such as a Date. */
+function comparable(value: unknown): unknown {
+  try {
+    return isObject(value) ? encodeValue(value) : value;
+  } catch {
+    return value;
+  }
+}
+
+/** A schema may change a value in place, such as a Date. Only the hook can have added one that is not plain data. */
+export function copyIfPlain(value: unknown): unknown {
+  try {
+    return copyResult(value);
+  } catch {
+    return value;
+  }
+}
+
+/** Copies the input, with a getter for each field that the caller has not sent. */
+export function watchedCopy(allowed: unknown, originals: Originals, isMessage: boolean): WatchedInput {
+  const fields: HookField[] = [];
+  const copyOf = (value: unknown, path: readonly string[], ownPlace: string): unknown => {
+    if (!hasFields(value)) return copyIfPlain(value);
+    const copy: object = Array.isArray(value) ? [] : Object.create(Object.getPrototypeOf(value));
+    for (const [name, item] of Object.entries(value)) {
+      // protobuf-es takes an object with this property for complete, although the caller's release may lack a field.
+      if (isMessage && name === "$typeName") continue;
+      const field: HookField = { path: [...path, name], value: undefined, isRead: false };
+      const place = placeIn(value, originals.placeOf.get(value) ?? ownPlace, name);
+      field.value = copyOf(item, field.path, place);
+      setField(copy, name, field.value);
+      if (hasFields(item) || item === undefined || originals.valuesAt.get(place)?.has(comparable(item)))
+        continue;
+      fields.push(field);
+      Object.defineProperty(copy, name, {
+        get() {
+          field.isRead = true;
+          return field.value;
+        },
+        set: (next: unknown) => Reflect.set(field, "value", next),
+      });
+    }
+    return copy;
+  };
+  return { copy: copyOf(allowed, [], ""), fields };
+}
