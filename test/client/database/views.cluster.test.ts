@@ -7,6 +7,7 @@ import { toJson } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
+import { restoreBackup, saveBackup } from "../../../src/admin/backup/backups.js";
 import { DatabaseService, DatabaseViewResponseSchema } from "../../../src/gen/service_pb.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
@@ -46,8 +47,8 @@ test("a view follows its cluster back to an earlier state, and into a rebuilt on
   expect(await next()).toEqual(["+new", "-old"]);
 });
 
-test("a view follows its cluster to a new id, unless its client names the old one", async () => {
-  const { start, connect } = await oneAddress();
+test("a view follows a restore to a new id, unless its client names the old one", async () => {
+  const { start, connect, address } = await oneAddress();
   const first = await start();
   const follow = async (clusterId?: string) =>
     stepsOf(
@@ -57,8 +58,12 @@ test("a view follows its cluster to a new id, unless its client names the old on
       ),
     );
   const [free, pinned] = [await follow(), await follow("jobs")];
+  const [file, dataDir] = [join(temporaryFolder(), "backup"), temporaryFolder()];
+  await saveBackup(first, file, PATIENT);
   await first.close();
-  await (await start({ clusterId: "other" })).commands.write([["a", MINE]]);
+  const restored = { dataDir, clusterId: "other" };
+  await restoreBackup(file, { ...restored, id: 1, members: [{ id: 1, address }], restoredBefore: 0 });
+  await (await start(restored)).commands.write([["a", MINE]]);
   expect(await free()).toEqual(["+a"]);
   await expect(pinned()).rejects.toThrow("create a new client");
 });
