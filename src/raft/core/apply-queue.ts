@@ -9,7 +9,7 @@ import {
   EntryType,
   type Snapshot,
 } from "../../gen/eraftpb_pb.js";
-import { decodeConfChange, leavesJoint, toConfChange } from "./confchange/conf-change.js";
+import { decodeConfChange, leavesJoint } from "./confchange/conf-change.js";
 import { InvariantViolation } from "./errors.js";
 import { entriesSize, snapshotPosition } from "./messages.js";
 import { applyConfChange } from "./raft/membership/membership.js";
@@ -119,8 +119,7 @@ export class ApplyQueue {
     const index = role.pendingConfIndex;
     const [entry] = log.slice(index, index + 1n, 0, { canAsync: false, purpose: "confChangeScan" });
     if (entry === undefined || entry.entryType === EntryType.EntryNormal) return;
-    const proposed = toConfChange(decodeConfChange(entry.entryType, entry.data));
-    if (!equals(ConfChangeV2Schema, change, proposed)) return;
+    if (!equals(ConfChangeV2Schema, change, decodeConfChange(entry.entryType, entry.data))) return;
     throw new InvariantViolation(
       `the membership change at ${index} is not committed: apply it when it arrives in committedEntries`,
     );

@@ -41,21 +41,19 @@ export function asV2(change: ConfChange | ConfChangeV2): ConfChangeV2 {
   return withChangeTypes(converted);
 }
 
-/** It is not enumerable, so a copy of a step with another `type` does not contradict itself. */
-const CHANGE_TYPE: PropertyDescriptor & ThisType<ConfChangeSingle> = {
-  configurable: true,
-  enumerable: false,
-  get() {
+/** It is inherited, because protobuf takes an own property for a field, which it would encode, compare and copy. */
+const WITH_CHANGE_TYPE: object = Object.defineProperty({}, "changeType", {
+  get(this: ConfChangeSingle) {
     return this.type;
   },
-  set(type: ConfChangeType) {
+  set(this: ConfChangeSingle, type: ConfChangeType) {
     this.type = type;
   },
-};
+});
 
 /** Makes raft-rs's `changeType` another name for the `type` of each step. */
 function withChangeTypes(change: ConfChangeV2): ConfChangeV2 {
-  for (const single of change.changes) Object.defineProperty(single, "changeType", CHANGE_TYPE);
+  for (const single of change.changes) Object.setPrototypeOf(single, WITH_CHANGE_TYPE);
   return change;
 }
 
@@ -150,9 +148,10 @@ export function confChangeProposal(change: ConfChange | ConfChangeV2): Message {
 export function decodeConfChange(entryType: EntryType, data: Uint8Array): ConfChangeV2 {
   const change = asV2(parse(entryType, data));
   requireKnown(change);
+  // Older versions and raft-rs do not know this field, and every node must apply the same change.
+  for (const single of change.changes) delete single.changeType;
   // The decoder returns views into its input.
   change.context = new Uint8Array(change.context);
-  // This also discards an encoded `changeType`. Older versions and raft-rs do not know it, and every node must apply the same change.
   return withChangeTypes(change);
 }
 

@@ -1,6 +1,6 @@
 // Covers how a proposed change is interpreted, round trips of both wire formats, and invalid bytes.
 
-import { create } from "@bufbuild/protobuf";
+import { clone, create, equals, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
@@ -237,8 +237,17 @@ describe("changeType of a decoded step", () => {
   test("does not override a type that is set later", () => {
     const decoded = roundTrip(removal);
     const copy = { ...decoded, changes: decoded.changes.map((step) => ({ ...step, type: AddNode })) };
-    for (const step of decoded.changes) step.type = AddNode;
-    for (const change of [copy, decoded]) expect(roundTrip(change).changes[0]?.type).toBe(AddNode);
+    const cloned = clone(ConfChangeV2Schema, decoded);
+    for (const step of [...decoded.changes, ...cloned.changes]) step.type = AddNode;
+    for (const change of [copy, cloned, decoded]) expect(roundTrip(change).changes[0]?.type).toBe(AddNode);
+  });
+
+  test("is no field for protobuf, so the change equals the one that was proposed", () => {
+    const proposed = create(ConfChangeV2Schema, { changes: [{ type: RemoveNode, nodeId: 4n }] });
+    for (const change of [roundTrip(proposed), asV2(removal)]) {
+      expect(equals(ConfChangeV2Schema, change, proposed)).toBe(true);
+      expect(toBinary(ConfChangeV2Schema, change)).toEqual(encodeConfChange(proposed).data);
+    }
   });
 
   test("can be set", () => {
