@@ -39,7 +39,7 @@ export interface SoftState {
  * - `notMember`: the leader is no longer in its own configuration.
  * - `transferInProgress`: leadership is being transferred. Retry shortly.
  * - `uncommittedLimit`: `maxUncommittedSize` is reached. Retry once more entries are committed.
- * - `readLimit`: `maxPendingReads` is reached. Retry once some reads have completed.
+ * - `readLimit`: `maxPendingReads` is reached, or a follower has several reads with this context. Retry once some reads have completed.
  * - `malformedConfChange`: the entry's data is not a valid ConfChange or ConfChangeV2.
  * - `jointMismatch`: the change leaves a joint configuration that the group is not in, or the group must leave one first.
  * - `invalidMessage`: the message contradicts itself, or what this node knows. `detail` names the rule.

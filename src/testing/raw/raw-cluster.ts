@@ -27,12 +27,14 @@ export function rawCluster(options: RawClusterOptions = {}): RawCluster {
 
 /** `RawNode`s on a synchronous network, as returned by `rawCluster`. Its nodes, of the type `N`, are `RawTestNode`s. */
 export class RawCluster extends RawNetwork {
-  readonly #random: Random;
+  readonly #timeouts: Random;
+  readonly #readTokens: Random;
   readonly #config: RawClusterOptions["config"];
 
   constructor({ size = 3, seed = 1, config }: RawClusterOptions) {
     super();
-    this.#random = new Random(requireInteger("seed", seed, 0));
+    this.#timeouts = new Random(requireInteger("seed", seed, 0));
+    this.#readTokens = new Random(seed);
     this.#config = config;
     const voters = nodeIds(size);
     for (const id of voters) this.#start(id, MemoryStorage.withConfState({ voters }), 0n);
@@ -54,7 +56,9 @@ export class RawCluster extends RawNetwork {
   }
 
   #start(id: NodeId, storage: MemoryStorage, applied: LogIndex): RawTestNode {
-    const randomInt = (min: number, max: number): number => this.#random.int(min, max);
+    // Only the range of a read's token begins at 0. It has its own generator, so that a read changes no election.
+    const randomInt = (min: number, max: number): number =>
+      (min === 0 ? this.#readTokens : this.#timeouts).int(min, max);
     const node = new RawTestNode(
       new RawNode({ ...plainOptions(this.#config), id, applied, randomInt }, storage),
       storage,

@@ -38,6 +38,23 @@ test("the same seed gives the same messages, and seeds elect different leaders",
   expect(new Set([1, 2, 3, 4, 5, 6, 7, 8].map((seed) => run(seed).leader?.id)).size).toBeGreaterThan(1);
 });
 
+test("a follower's read does not change the elections of a seed", () => {
+  const electionsAfter = (reader: number): string[] => {
+    const cluster = led();
+    cluster.node(reader).node.readIndex(new Uint8Array());
+    cluster.settle();
+    const before = cluster.delivered.length;
+    for (let round = 0; round < 5; round += 1) {
+      cluster.partition([cluster.leader?.id ?? 1n]);
+      cluster.tick(40);
+      cluster.heal();
+      cluster.tick(5);
+    }
+    return summary(cluster.delivered.slice(before));
+  };
+  expect(electionsAfter(2)).toEqual(electionsAfter(1));
+});
+
 test("a partitioned leader is replaced, and a restarted node applies each command once", () => {
   const cluster = led();
   cluster.node(1).propose("a");

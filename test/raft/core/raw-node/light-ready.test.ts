@@ -35,6 +35,24 @@ test("work that the loop does not read comes with the next Ready, and does not c
   expect(dropped).toEqual({ commitIndex: 2n, committedEntries: [], messages: [] });
 });
 
+test("advanceApply covers the entries of a result that is read after it", () => {
+  const leader = soleVoter(0);
+  leader.propose("a");
+  const light = commit(leader, "b");
+  leader.node.advanceApply();
+  expect(range(light.committedEntries)).toBe("2..2");
+  expect(leader.node.status().applied).toBe(2n);
+  expect(range(leader.node.ready().committedEntries)).toBe("3..3");
+});
+
+test("entries that are read from a result count as applied only after advanceApply", () => {
+  const leader = soleVoter();
+  commit(leader, "a");
+  leader.node.advanceApply();
+  expect(range(commit(leader, "b").committedEntries)).toBe("3..3");
+  expect(leader.node.status().applied).toBe(2n);
+});
+
 test("work that the loop reads or copies stays in the result, and does not come again", () => {
   const leader = soleVoter();
   const light = commit(leader, "a");

@@ -82,10 +82,39 @@ test("reads with different contexts are confirmed in any order", () => {
   expect(confirmedBy(cluster, responseToRead(cluster, "2"), first)).toEqual([3n, 2n]);
 });
 
-test("a leader that echoes only the context, as 0.13.0 does, still confirms reads", () => {
+test("a read whose response is lost adds no response to the next read with its context", () => {
   const cluster = led();
-  const response = { ...responseToRead(cluster), entries: [newNormalEntry(0n, 0n, bytes("1"))] };
+  responseToRead(cluster);
+  expect(confirmedBy(cluster, responseToRead(cluster))).toEqual([2n]);
+});
+
+test("a read that is retried faster than a round trip is confirmed, because the retries are refused", () => {
+  const cluster = led();
+  const [first, second] = [responseToRead(cluster), responseToRead(cluster)];
+  expect(confirmedBy(cluster, first)).toEqual([]);
+  const { node } = cluster.node(2);
+  expect(node.readIndex(bytes("1"))).toMatchObject({ accepted: false, reason: "readLimit" });
+  expect(confirmedBy(cluster, second)).toEqual([2n, 2n]);
+  expect(node.readIndex(bytes("1")).accepted).toBe(true);
+});
+
+test("a context whose latest response is lost is refused for only an election timeout", () => {
+  const cluster = led();
+  const [first] = [responseToRead(cluster), responseToRead(cluster)];
+  confirmedBy(cluster, first);
+  cluster.tick(9);
+  expect(cluster.node(2).node.readIndex(bytes("1")).accepted).toBe(false);
+  cluster.tick(1);
+  expect(confirmedBy(cluster, responseToRead(cluster))).toEqual([2n, 2n]);
+});
+
+test("a leader that echoes only the context, as 0.13.0 does, confirms each read once", () => {
+  const cluster = led();
+  const withToken = responseToRead(cluster);
+  const response = { ...withToken, entries: [newNormalEntry(0n, 0n, bytes("1"))] };
   expect(confirmedBy(cluster, response)).toEqual([2n]);
+  expect(confirmedBy(cluster, withToken)).toEqual([]);
+  expect(confirmedBy(cluster, responseToRead(cluster))).toEqual([2n]);
 });
 
 test("a read is kept for ten election timeouts, and is later forgotten", () => {
