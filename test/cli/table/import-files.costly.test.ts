@@ -55,6 +55,7 @@ test.each<[string | Buffer, RegExp]>([
   ["(1 row)", /must be a JSON object.* -At/],
   ['{"ID":2}', /lacks the key field "id": it has "ID"$/],
   ['{"columns":["id"],"data":[{"id":2}]}', /json_each.*'\$.data'/],
+  ['{"ada":{"id":2},"bob":{"id":3}}', /each field is a row under its key.*json_each/],
   ['{"id":null}', /must be a valid string or a number, but is null/],
   [`{"id":"${"k".repeat(2_000)}"}`, /a key may have at most 1024 bytes/],
   ['{"id":2,"a":{"id":1},"\\u0069d":3}', /has the field "id" twice/],
@@ -183,6 +184,7 @@ test("several key fields form a tuple", async () => {
 
 test.each([
   ['{"id":1}', /name the field of the key with --key/],
+  ['{"ada":{"age":1},"bob":{"age":2}}', /"bob": if each field is a row under its key.*json_each/],
   ['{"key":1,"value":1,"other":1}', /--key/],
   ['{"key":true,"value":1}', /a key must be/],
   ['{"key":1,"value":{"$":"usd"}}', /reserved for the tags/],

@@ -52,6 +52,7 @@ describe("addresses", () => {
     expect(() => open({ advertisedAddress: "one" })).toThrow(
       new RangeError('the advertised address "one" is not host:port'),
     );
+    expect(() => open(Object({ advertisedAddress: undefined }))).toThrow("advertisedAddress is required");
   });
 
   it("a group's transport validates addresses and reports maxCommandBytes", () => {

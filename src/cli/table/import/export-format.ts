@@ -5,14 +5,19 @@ import { isObject } from "../../../protocol/values/object-kinds.js";
 import { endOfString } from "../../../util/json.js";
 import { BadInput } from "./bad-input.js";
 import { type Fields, namesOf } from "./exact-json.js";
+import { KEYED_BY_NAME_ADVICE, looksKeyedByName } from "./other-formats.js";
 
 /** Returns the key and the value. @throws BadInput, or SyntaxError if a tag is malformed */
 export function exportedRow(fields: Fields): readonly [key: unknown, value: unknown] {
   const { key, value } = fields;
-  if (key === undefined || value === undefined || Object.keys(fields).length !== 2)
+  if (key === undefined || value === undefined || Object.keys(fields).length !== 2) {
+    const advice = looksKeyedByName(fields)
+      ? KEYED_BY_NAME_ADVICE
+      : "for other JSON, name the field of the key with --key";
     throw new BadInput(
-      `a row of \`table export\` has only the fields "key" and "value", but this one has ${namesOf(fields)}: for other JSON, name the field of the key with --key`,
+      `a row of \`table export\` has only the fields "key" and "value", but this one has ${namesOf(fields)}: ${advice}`,
     );
+  }
   joinBase64Lines(value);
   return [fromJson(key), fromJson(value)];
 }
