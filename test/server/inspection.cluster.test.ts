@@ -10,6 +10,7 @@ import { createToken, tokenLines } from "../../src/server/services/access/access
 import { runInProcess } from "../cli/recorded-output.js";
 import { addressesFor } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { TextStateMachine } from "../support/text-state-machine.js";
 import { jobDatabase, jobMachine, jobNodeOptions } from "./jobs.js";
 import { Topics } from "./services/own-service.js";
 
@@ -163,22 +164,31 @@ test("a host reports its machine, and counts commands and calls for as long as a
   expect(await counted()).toEqual([]);
 });
 
-test.each(["one group", "many groups"])(
-  "doctor and the metrics show a failing leader task, with %s",
-  async (kind) => {
-    const { members, callBudget, ...options } = await jobNodeOptions();
-    const onOpen = (replica: Pick<Replica, "whileLeader">): void =>
-      void replica.whileLeader(() => Promise.reject(new Error("no database")));
-    await using node = await (kind === "one group"
-      ? embedRaftNode({ ...options, members, onOpen })
-      : startRaftHost({ ...options, group: () => ({ onOpen }) }));
-    if ("createGroup" in node) await node.createGroup({ id: 1, members });
-    await expect.poll(() => metricsOf(node)).toContain("raftnode_machine_leader_tasks_failing 1");
-    expect((await metricsOf(node)).join("\n")).toMatch(/^raftnode_machine_leader_task_failures_total [1-9]/m);
-    const { lines } = await runInProcess("doctor", "--endpoints", options.listen, "--deadline-ms", "60000");
-    expect(lines.join("\n")).toContain("1 failing whileLeader task");
-  },
-);
+test.each([
+  ["one group", "a typed machine"],
+  ["many groups", "a typed machine"],
+  ["one group", "a state machine of the user"],
+  ["many groups", "a state machine of the user"],
+])("doctor and the metrics show a failing leader task, with %s and %s", async (kind, machineKind) => {
+  const { members, callBudget, machine, ...options } = await jobNodeOptions();
+  const onOpen = (replica: Pick<Replica, "whileLeader">): void =>
+    void replica.whileLeader(() => Promise.reject(new Error("no database")));
+  const own = { stateMachine: () => new TextStateMachine(), onOpen };
+  const startTyped = () =>
+    kind === "one group"
+      ? embedRaftNode({ ...options, members, machine, onOpen })
+      : startRaftHost({ ...options, machine, group: () => ({ onOpen }) });
+  const startOwn = () =>
+    kind === "one group"
+      ? embedRaftNode({ ...options, members, ...own })
+      : startRaftHost({ ...options, group: () => own });
+  await using node = await (machineKind === "a typed machine" ? startTyped() : startOwn());
+  if ("createGroup" in node) await node.createGroup({ id: 1, members });
+  await expect.poll(() => metricsOf(node)).toContain("raftnode_machine_leader_tasks_failing 1");
+  expect((await metricsOf(node)).join("\n")).toMatch(/^raftnode_machine_leader_task_failures_total [1-9]/m);
+  const { lines } = await runInProcess("doctor", "--endpoints", options.listen, "--deadline-ms", "60000");
+  expect(lines.join("\n")).toContain("1 failing whileLeader task");
+});
 
 test.each(["one group", "many groups"])("doctor warns while snapshots fail, with %s", async (kind) => {
   let isBroken = true;

@@ -1,4 +1,4 @@
-// Reports the versions of the typed machines in a process, and the metrics of their commands and leader tasks.
+// Reports the versions of the typed machines in a process, and the metrics of their commands.
 
 import { CommandMetrics } from "../../machine/metrics/command-metrics.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
@@ -8,6 +8,7 @@ import type { MachineVersions } from "../services/monitoring/metrics-service.js"
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 import { DatabaseMonitor } from "./database-monitor.js";
 import { watchHeap } from "./heap-watch.js";
+import { TaskMonitor } from "./task-monitor.js";
 
 export function versionsOf(replica: TypedStateMachine): MachineVersions {
   const failure = replica.migrationFailure;
@@ -16,15 +17,15 @@ export function versionsOf(replica: TypedStateMachine): MachineVersions {
     enabledMachineVersion: replica.commandFormats?.allowed ?? 1,
     migrating: replica.isMigrating || undefined,
     migrationFailure: failure && summaryOf(failure),
-    failingLeaderTasks: replica.leaderTasks.failing || undefined,
   };
 }
 
 export class MachineMonitor {
   readonly databases = new DatabaseMonitor();
+  /** It also has the tasks of groups without a typed machine. */
+  readonly leaderTasks = new TaskMonitor();
   readonly #open = new Set<TypedStateMachine>();
   readonly #commands = new CommandMetrics();
-  #taskFailuresOfClosed = 0;
   #stopHeapWatch: Cancel | undefined;
 
   constructor(private readonly logger: Logger) {}
@@ -37,17 +38,18 @@ export class MachineMonitor {
     if (replica.inMemory)
       this.#stopHeapWatch ??= watchHeap(this.logger, () => [...this.#open].some(({ inMemory }) => inMemory));
     return () => {
-      if (this.#open.delete(replica)) this.#taskFailuresOfClosed += replica.leaderTasks.failures;
+      this.#open.delete(replica);
       if (this.#open.size > 0) return;
       this.#stopHeapWatch?.();
       this.#stopHeapWatch = undefined;
     };
   }
 
-  /** Returns the lowest versions among the replicas, and their databases. See `DatabaseMonitor.status`. */
-  versions(tasks: "all" | "led" = "all"): MachineVersions | undefined {
+  /** Returns the lowest versions among the replicas, their databases and their failing tasks. See `DatabaseMonitor.status`. */
+  versions(tasks: "all" | "led" = "all"): Partial<MachineVersions> {
     const versions = this.#lowestVersions();
-    return versions && { ...versions, database: this.databases.status(tasks) };
+    const typed = versions && { ...versions, database: this.databases.status(tasks) };
+    return { ...typed, failingLeaderTasks: this.leaderTasks.failing || undefined };
   }
 
   /** Returns undefined if no replica runs a typed machine. */
@@ -56,7 +58,6 @@ export class MachineMonitor {
     return [...this.#open].map(versionsOf).reduce((a, b) => ({
       migrating: a.migrating ?? b.migrating,
       migrationFailure: a.migrationFailure ?? b.migrationFailure,
-      failingLeaderTasks: (a.failingLeaderTasks ?? 0) + (b.failingLeaderTasks ?? 0) || undefined,
       machineVersion: Math.min(a.machineVersion, b.machineVersion),
       enabledMachineVersion: Math.min(a.enabledMachineVersion, b.enabledMachineVersion),
     }));
@@ -82,19 +83,10 @@ export class MachineMonitor {
         "1 if a migration has failed on this node.",
         Number(versions.migrationFailure !== undefined),
       );
-      text.gauge(
-        "machine_leader_tasks_failing",
-        "Leader tasks that have failed and not recovered.",
-        versions.failingLeaderTasks ?? 0,
-      );
       const fileBytes = replicas.reduce((sum, replica) => sum + (replica.fileBytes ?? 0), 0);
       text.gauge("machine_file_size_bytes", "Size of the files that hold the machines' tables.", fileBytes);
-      const failures = replicas.reduce(
-        (sum, { leaderTasks }) => sum + leaderTasks.failures,
-        this.#taskFailuresOfClosed,
-      );
-      text.counter("machine_leader_task_failures_total", "Runs of leader tasks that threw.", failures);
     }
+    this.leaderTasks.writeMetrics(text);
     this.databases.writeMetrics(text);
     this.#commands.retain((name) => replicas.some(({ machine }) => machine.findCommand(name) !== undefined));
     for (const [command, { duration, rejections, failures }] of this.#commands.byName) {

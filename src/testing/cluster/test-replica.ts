@@ -10,22 +10,19 @@ import { type DatabaseMethods, type Replica, routedReplica } from "../../machine
 import { handleOf } from "../../machine/replica/replica-handle.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
 import type { TableScanner } from "../../machine/replica/table-scan.js";
-import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { CommandOptions } from "../../machine/sending/command-sender.js";
 import type { MemberReport, ReplicaServices } from "../../machine/sending/replica-port.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { LeasesMember } from "../../protocol/leases/lease-types.js";
 import { encodeValue } from "../../protocol/values/plain-data.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
-import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
-import { messageOf } from "../../util/thrown.js";
 import type { NodeProcess } from "./node-process.js";
 import { stateCopy } from "./state-copy.js";
 import { testLeases } from "./test-leases.js";
-import { TestNode } from "./test-node.js";
+import { type ReadOptions, reportingErrors, TestNode } from "./test-node.js";
 import { testViews } from "./test-views.js";
 import type { World } from "./world.js";
 
@@ -42,7 +39,7 @@ export class TestReplica<M extends Machine = Machine> extends TypedTestNode<M> i
   readonly commands: Replica<M>["commands"];
   readonly queries: Replica<M>["queries"];
   readonly changes: Replica<M>["changes"];
-  readonly whileLeader: Replica<M>["whileLeader"];
+  override readonly whileLeader: Replica<M>["whileLeader"];
   readonly waitForBackfill: DatabaseMethods<M>["waitForBackfill"];
   readonly scan: TableScanner<M>["scan"];
   /** The views of a database. Opening one, and its `sync`, advance the simulated time. */
@@ -81,7 +78,7 @@ export class TestReplica<M extends Machine = Machine> extends TypedTestNode<M> i
   /** @throws TypeError if `reader` changes a state in memory, which a real node would not notice before the next comparison */
   override read<T>(
     reader: (machine: TypedStateMachine<M["types"]>) => T,
-    options?: CallOptions,
+    options?: ReadOptions,
   ): Promise<Awaited<T>> {
     const guarded = (machine: TypedStateMachine<M["types"]>): T => {
       if (machine.definition.storage.openMemory === undefined) return requiringIndexes(() => reader(machine));
@@ -122,21 +119,6 @@ function observed<Commands extends object>(commands: Commands, world: World): Co
     ),
   ]);
   return { ...commands, ...Object.fromEntries(wrapped) };
-}
-
-function reportingErrors(work: LeaderWork, { id, world }: NodeProcess): LeaderWork {
-  if (typeof work !== "function") return work;
-  return async (context) => {
-    try {
-      await work(context);
-    } catch (error) {
-      if (!context.signal.aborted) {
-        world.note(`node ${id}`, `a whileLeader task threw: ${messageOf(error)}`);
-        world.onTaskError(error);
-      }
-      throw error;
-    }
-  };
 }
 
 export function portOf(

@@ -34,6 +34,7 @@ export class PrometheusText {
     this.#sample(`${this.prefix}${name}`, "counter", help, value, labels);
   }
 
+  /** Writes a value that can rise and fall. */
   gauge(name: string, help: string, value: number | bigint, labels: Labels = {}): void {
     this.#sample(`${this.prefix}${name}`, "gauge", help, value, labels);
   }

@@ -1,0 +1,27 @@
+// A group's `whileLeader`, for a state machine of any kind.
+
+import type { TaskHealth } from "../../machine/metrics/task-health.js";
+import { whileLeader } from "../../machine/replica/while-leader.js";
+import type { LocalClient } from "../../raft/routing/local-client.js";
+import type { Clock, Logger, StateMachine } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { RaftGroup } from "../embedded-node.js";
+
+interface TaskServices {
+  readonly node: RaftNode;
+  readonly client: LocalClient;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+export function taskRunnerOf(
+  { client, ...port }: TaskServices,
+  health: TaskHealth,
+): RaftGroup<StateMachine>["whileLeader"] {
+  const sender = {
+    get inFlight(): number {
+      return port.node.status().pendingProposals;
+    },
+  };
+  return (work) => whileLeader({ port, route: client }, health, sender, work);
+}
