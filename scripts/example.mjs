@@ -218,7 +218,8 @@ async function runOwnStateMachine() {
   const transport = clusterTransport({ endpoints, clusterId, deadlineMs: DEADLINE_MS });
   const metrics = createClient(RaftMetricsService, transport);
   const runClient = async (topic, epoch) => {
-    const options = { cwd: folder, env: { ENDPOINTS: endpoints.join() }, signal: ending.signal };
+    const env = { ENDPOINTS: endpoints.join(), CLUSTER_ID: clusterId };
+    const options = { cwd: folder, env, signal: ending.signal };
     const { stdout } = await promisify(execFile)(process.execPath, ["client.mjs", topic], options);
     console.log(stdout.trimEnd().replaceAll(/^/gm, "  "));
     if (!stdout.includes(`broker 1 has epoch ${epoch}\n`)) throw new Error(`broker 1 lacks epoch ${epoch}`);

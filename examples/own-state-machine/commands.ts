@@ -7,6 +7,10 @@ import { type Change, ChangeSchema } from "./gen/placement_pb.js";
 export type Request = Exclude<Change["request"], { case: undefined }>;
 export type RequestInit = NonNullable<MessageInitShape<typeof ChangeSchema>["request"]>;
 
+/** A release that adds a command gives it the next format. */
+export const FORMATS = { expireBroker: 2 };
+export const NEWEST_FORMAT = Math.max(...Object.values(FORMATS));
+
 const MAX_COMMAND_BYTES = 1_024;
 const MAX_BROKER_ID = 1_000;
 const MAX_PARTITIONS = 1_000;
@@ -32,6 +36,8 @@ export function checkCommand(command: Uint8Array): void {
   } catch (error) {
     refuse(`the command cannot be decoded: ${error}`);
   }
+  // The leader's own commands have no request id.
+  if (request.case === "allowFormat" || request.case === "expireBroker") return;
   checkName("request_id", request.value.requestId);
   switch (request.case) {
     case "registerBroker":

@@ -6,6 +6,7 @@ import type { Database } from "lmdb";
 import type { Request } from "./commands.js";
 import {
   type Broker,
+  type BrokerEpoch,
   BrokerSchema,
   type CreateTopicRequest,
   type Outcome,
@@ -20,6 +21,25 @@ export type Rows = Database<Uint8Array, string>;
 
 /** "0" is the character after "/". */
 const ALL_BROKERS = { start: "broker/", end: "broker0" };
+const ALL_TOPICS = { start: "topic/", end: "topic0" };
+
+export function getText(rows: Rows, key: string): string | undefined {
+  const value = rows.get(key);
+  return value && Buffer.from(value).toString();
+}
+
+export function allowedFormat(rows: Rows): number {
+  return Number(getText(rows, "format") ?? 1);
+}
+
+export function liveBrokers(rows: Rows): Broker[] {
+  const brokers = Array.from(rows.getRange(ALL_BROKERS), ({ value }) => fromBinary(BrokerSchema, value));
+  return brokers.filter(({ expired }) => !expired);
+}
+
+export function allTopics(rows: Rows): Iterable<Topic> {
+  return rows.getRange(ALL_TOPICS).map(({ value }) => fromBinary(TopicSchema, value));
+}
 
 export function getBroker(rows: Rows, id: number): Broker | undefined {
   const value = rows.get(`broker/${id}`);
@@ -37,6 +57,11 @@ export function execute(rows: Rows, request: Request): Outcome {
       return registerBroker(rows, request.value);
     case "createTopic":
       return createTopic(rows, request.value);
+    case "expireBroker":
+      return expireBroker(rows, request.value);
+    case "allowFormat":
+      rows.putSync("format", Buffer.from(String(Math.max(allowedFormat(rows), request.value))));
+      return response(new Uint8Array());
   }
 }
 
@@ -47,9 +72,18 @@ function registerBroker(rows: Rows, { id, address }: RegisterBrokerRequest): Out
   return response(broker);
 }
 
+/** The broker keeps its partitions, because it may only be cut off, and still serve them. */
+function expireBroker(rows: Rows, { id, epoch }: BrokerEpoch): Outcome {
+  const broker = getBroker(rows, id);
+  if (broker?.epoch !== epoch) return refusal(Code.NotFound, `broker ${id} has another epoch`);
+  const expired = toBinary(BrokerSchema, { ...broker, expired: true });
+  rows.putSync(`broker/${id}`, expired);
+  return response(expired);
+}
+
 function createTopic(rows: Rows, { name, partitions }: CreateTopicRequest): Outcome {
   if (rows.doesExist(`topic/${name}`)) return refusal(Code.AlreadyExists, `the topic ${name} exists`);
-  const ids = Array.from(rows.getKeys(ALL_BROKERS), (key) => Number(key.slice(ALL_BROKERS.start.length)));
+  const ids = liveBrokers(rows).map(({ id }) => id);
   if (ids.length === 0) return refusal(Code.NotFound, "there is no broker yet");
   const brokers: number[] = [];
   while (brokers.length < partitions) brokers.push(...ids.slice(0, partitions - brokers.length));

@@ -5,7 +5,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code } from "@connectrpc/connect";
 import { decodeCommand } from "./commands.js";
 import { OutcomeSchema, ReceiptSchema } from "./gen/placement_pb.js";
-import { execute, type Rows, refusal } from "./placement.js";
+import { execute, getText, type Rows, refusal } from "./placement.js";
 
 /** A retry that arrives after this many other requests is applied again. Nodes with different values would diverge. */
 export const MAX_RECEIPTS = 100_000;
@@ -13,6 +13,9 @@ export const MAX_RECEIPTS = 100_000;
 /** Returns the encoded `Outcome` of the command, or that of its first attempt. */
 export function applyOnce(rows: Rows, command: Uint8Array): Uint8Array {
   const request = decodeCommand(command);
+  // The leader's own commands are harmless to repeat.
+  if (request.case === "allowFormat" || request.case === "expireBroker")
+    return toBinary(OutcomeSchema, execute(rows, request));
   const key = `receipt/${request.value.requestId}`;
   const digest = createHash("sha256").update(command).digest();
 
@@ -36,9 +39,4 @@ function replaceOldest(rows: Rows, key: string): void {
   if (oldest !== undefined) rows.removeSync(oldest);
   rows.putSync(`slot/${slot}`, Buffer.from(key));
   rows.putSync("next-slot", Buffer.from(String((slot + 1) % MAX_RECEIPTS)));
-}
-
-function getText(rows: Rows, key: string): string | undefined {
-  const value = rows.get(key);
-  return value && Buffer.from(value).toString();
 }

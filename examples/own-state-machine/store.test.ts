@@ -7,10 +7,15 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { after, test } from "node:test";
 import { fromBinary } from "@bufbuild/protobuf";
+import { sizeDelimitedDecodeStream } from "@bufbuild/protobuf/wire";
+import { type Client, Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { stateMachineContract, type TestCluster, type TestNode, testCluster } from "raft-node/testing";
-import { encodeCommand } from "./commands.js";
-import { OutcomeSchema } from "./gen/placement_pb.js";
+import { encodeCommand, NEWEST_FORMAT } from "./commands.js";
+import { OutcomeSchema, PlacementService, RowBatchSchema } from "./gen/placement_pb.js";
+import { trackBrokers } from "./heartbeats.js";
 import { MAX_RECEIPTS } from "./receipts.js";
+import { placement } from "./service.js";
+import { writeRows } from "./snapshot-body.js";
 import { Store } from "./store.js";
 
 const root = mkdtempSync(join(tmpdir(), "placement-"));
@@ -38,6 +43,13 @@ function startCluster(): Promise<TestCluster<TestNode<Store>>> {
   return testCluster({ size: 3, seed: 1, machine: ({ id }) => new Store(join(folder, String(id))) });
 }
 
+/** Runs the node's task and handlers. The test cluster allows a format by itself, and all of its nodes have one release. */
+function serve(node: TestNode<Store>): Client<typeof PlacementService> {
+  const service = { ...placement(node), heartbeat: trackBrokers(node, { require: async () => {} }) };
+  const transport = createRouterTransport((router) => router.service(PlacementService, service));
+  return createClient(PlacementService, transport);
+}
+
 function apply(store: Store, commands: readonly Uint8Array[]): Promise<Uint8Array[]> {
   const entries = commands.map((data, at) => ({
     index: store.appliedIndex + BigInt(at + 1),
@@ -63,6 +75,8 @@ const COMMANDS = [
   register("a", 1),
   createTopic("d", "orders"),
   register("e", 1),
+  encodeCommand({ case: "allowFormat", value: 2 }),
+  encodeCommand({ case: "expireBroker", value: { id: 2, epoch: 1n } }),
   createTopic("f", "payments"),
 ];
 for (const { name, run } of stateMachineContract((dir) => new Store(dir), COMMANDS)) test(name, run);
@@ -94,6 +108,58 @@ test("a new node gets the rows and the receipts from a snapshot", async (t) => {
 
   assert.deepEqual(await added.read((store) => store.topic("orders")?.brokers), [1, 2, 1]);
   assert.equal(await added.read((store) => store.broker(1)?.epoch), 1n);
+  assert.deepEqual(added.machine.assignments.of(1), ["orders/0", "orders/2"]);
+  assert.equal(added.machine.commandFormats.allowed, NEWEST_FORMAT);
+});
+
+test("a silent broker expires, keeps its partitions, and gets new ones once it has registered again", async (t) => {
+  const cluster = await startCluster();
+  t.after(() => cluster.close());
+  const leader = await cluster.leader();
+  const client = serve(leader);
+  const place = async (name: string) =>
+    (await client.createTopic({ requestId: name, name, partitions: 2 })).brokers;
+  for (const command of [register("a", 1), register("b", 2), createTopic("c")]) await leader.propose(command);
+
+  for (let beat = 0; beat < 6; beat += 1) {
+    await client.heartbeat({ id: 1, epoch: 1n });
+    await cluster.tick(20);
+  }
+
+  await assert.rejects(client.heartbeat({ id: 2, epoch: 1n }), { code: Code.NotFound });
+  assert.deepEqual(await place("payments"), [1, 1]);
+  assert.deepEqual(leader.machine.assignments.of(2), ["orders/1"]);
+  await leader.propose(register("d", 2));
+  // An expiry of the earlier registration no longer counts.
+  await leader.propose(encodeCommand({ case: "expireBroker", value: { id: 2, epoch: 1n } }));
+  assert.deepEqual(await place("refunds"), [1, 2]);
+});
+
+test("a stream sends a broker's partitions after each change, and ends when its node is cut off", async (t) => {
+  const cluster = await startCluster();
+  t.after(() => cluster.close());
+  const leader = await cluster.leader();
+  const follower = cluster.node(leader.id === 1n ? 2 : 1);
+  await leader.propose(register("a"));
+  const stream = serve(follower).watchPartitions({ id: 1 })[Symbol.asyncIterator]();
+
+  assert.deepEqual((await stream.next()).value?.names, []);
+  await leader.propose(createTopic("b", "orders", 2));
+  assert.deepEqual((await stream.next()).value?.names, ["orders/0", "orders/1"]);
+  cluster.partition([follower.id]);
+  await assert.rejects(stream.next());
+});
+
+test("a snapshot of many large rows can be read", async () => {
+  const value = new Uint8Array(140 * 1024);
+  const rows = Array.from({ length: 500 }, (_, at) => ({ key: `schema/${at}`, value }));
+  const chunks: Uint8Array[] = [];
+  await writeRows(rows, async (chunk) => void chunks.push(chunk));
+
+  let count = 0;
+  for await (const batch of sizeDelimitedDecodeStream(RowBatchSchema, Readable.from(chunks)))
+    count += batch.rows.length;
+  assert.equal(count, rows.length);
 });
 
 test("a refusal is a result, which a retry gets too", async (t) => {
