@@ -20,7 +20,7 @@ function open(dir) {
       return BigInt(index);
     },
     apply(commands, applied) {
-      store(index, text + commands.map(({ data }) => data).join(""));
+      store(index, text + Buffer.concat(commands.map(({ data }) => data)));
       store(Number(applied), text);
       return commands.map(() => new Uint8Array());
     },
@@ -30,7 +30,7 @@ function open(dir) {
     },
     async restore(applied, body) {
       let restored = "";
-      for await (const chunk of body) restored += chunk;
+      for await (const chunk of body) restored += Buffer.from(chunk);
       store(Number(applied), restored);
     },
     async close() {},
