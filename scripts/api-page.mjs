@@ -175,7 +175,9 @@ function shownDeclarations(member) {
 function isPublic(node) {
   const isOurs = !posix.relative(root, node.getSourceFile().fileName).includes("node_modules/");
   return (
-    isOurs && !/^(#|private |protected )/.test(node.getText()) && !node.getFullText().includes("@deprecated")
+    isOurs &&
+    !/^(#|private |protected )/.test(node.getText()) &&
+    !/@deprecated|@hidden/.test(node.getFullText())
   );
 }
 
