@@ -170,7 +170,7 @@ describe.each([
     );
     for (const { name, key, row } of rows) {
       await commands.edit([name, key, { note: "edited" }]);
-      if (name !== "cars" && key !== "listed" && key !== "valid")
+      if (key !== "listed" && key !== "valid")
         await expect(commands.edit([name, "new", row]), `${name} ${key}`).rejects.toThrow();
     }
     expect(await queries.indexed()).toEqual([1, 1, 0, 2]);

@@ -51,12 +51,15 @@ export function fieldOf(row: object, field: string): unknown {
   return Reflect.get(row, field) ?? null;
 }
 
-/** Returns undefined if the row is not in the index. */
+/**
+ * Returns undefined if the row is not in the index. That includes a row that only inherits a field, as in every earlier version:
+ * all leaders must agree on the records that a row has.
+ */
 export function encodeFields({ fields, nulls }: IndexSpec, row: unknown): string | undefined {
   if (!isObject(row)) return undefined;
   let values = "";
   for (const field of fields) {
-    const encoded = encodeIndexValue(fieldOf(row, field), nulls);
+    const encoded = encodeIndexValue(Reflect.get(row, field) ?? null, nulls);
     if (encoded === undefined) return undefined;
     values += encoded;
   }

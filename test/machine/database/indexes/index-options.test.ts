@@ -8,7 +8,6 @@ import {
   defineDatabase,
   defineDurableMachine,
   type IndexOptions,
-  type Table,
   table,
 } from "../../../../src/machine/index.js";
 import type { Replica } from "../../../../src/machine/replica/replica.js";
@@ -305,21 +304,23 @@ test("a unique index refuses other bytes in a row that already has some", async 
 });
 
 test.each(["constructor", "toString", "__proto__"])(
-  "a row without the field %s has null there",
+  "a row may lack the field %s, but needs a null there to sort first",
   async (field) => {
-    const rows = table<number, unknown>().index("byField", [field], { nulls: "first", unique: true });
-    const commands = { add: { apply: (tables: { rows: Table<number, unknown> }) => tables.rows.put(1, {}) } };
-    await using cluster = await testCluster({
-      machine: defineDatabase({ tables: { rows }, commands }),
-      size: 1,
+    const tables = {
+      sparse: table<number, unknown>().index("byField", [field], { unique: true }),
+      full: table<number, unknown>().index("byField", [field], { nulls: "first", unique: true }),
+    };
+    const input = z.tuple([z.enum(["sparse", "full"]), z.unknown()]);
+    const machine = defineDatabase({
+      tables,
+      commands: { add: { input, apply: (all, [name, row]) => all[name].put(1, row) } },
     });
-    await cluster.node(1).commands.add();
-    expect([
-      ...cluster
-        .node(1)
-        .state.rows.index("byField")
-        .range({ prefix: [null] }),
-    ]).toEqual([[1, {}]]);
+    await using cluster = await testCluster({ machine, size: 1, logger: SILENT });
+    const { commands, state } = cluster.node(1);
+    await commands.add(["sparse", {}]);
+    await expect(commands.add(["full", {}])).rejects.toThrow("store null in it");
+    await commands.add(["full", { [field]: null }]);
+    expect(state.full.index("byField").count({ prefix: [null] })).toBe(1);
   },
 );
 
