@@ -76,6 +76,8 @@ const FORMATS = [
       // An idempotency key outlasts its outcome. Only a machine that replicates commands enables this format, which does not make
       // it a database. If it becomes one later, it keeps the format.
       "displacedKeys",
+      // A handler or a migration fails on a mistaken range, instead of selecting the whole table.
+      "checkedRanges",
     ],
   },
 ] as const;

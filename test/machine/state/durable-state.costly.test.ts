@@ -22,7 +22,6 @@ import type { KeyPart } from "../../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { Logger } from "../../../src/raft/runtime/ports.js";
 import { rowChecksum } from "../../../src/raft/storage/state/row-checksum.js";
-import { testCluster } from "../../../src/testing.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { applyEntry, copyState, inChunks, snapshotOf, standalone } from "../support.js";
@@ -64,6 +63,12 @@ const machine = defineDurableMachine({
     count: {
       input: z.custom<{ options: TableRangeOptions<number> }>(),
       apply: ({ items }, { options }) => [...items.range(options)].length,
+    },
+    prune: {
+      input: z.custom<TableRangeOptions<number>>(),
+      apply({ items }, options) {
+        for (const [key] of items.range(options)) items.delete(key);
+      },
     },
     shift: {
       apply({ items }) {
@@ -268,10 +273,12 @@ test.each<[unknown, string]>([
   [{ prefx: 1 }, 'no option "prefx"'],
   [{ prefix: undefined }, "undefined prefix"],
 ])(
-  "range(%o) fails in a query, and warns once in a handler, whose log must replay",
+  "range(%o) fails, except in a handler of an earlier format, whose log must replay",
   async (options, problem) => {
+    const current = await standalone(machine);
+    await expect(current.commands.count(Object({ options }))).rejects.toThrow(problem);
     const warn = vi.fn<Logger["warn"]>();
-    const { commands, queries } = await standalone(machine, { logger: { ...SILENT, warn } });
+    const { commands, queries } = await standalone(machine, { logger: { ...SILENT, warn }, format: 4 });
     await commands.fill(2);
     await queries.range({ start: undefined, end: 1, reverse: true, limit: 1 });
     await expect(Reflect.apply(queries.range, undefined, [options])).rejects.toThrow(problem);
@@ -284,22 +291,17 @@ test.each<[unknown, string]>([
   },
 );
 
-test("a migration reads a mistaken range as it did when its entry was written", async () => {
-  const tables = { items: table<string, number>() };
-  const upgradeFrom = defineDurableMachine({
-    tables,
-    commands: { add: { apply: ({ items }) => items.put("a", 1) } },
-  });
-  const counted = defineDurableMachine({
-    previous: upgradeFrom,
-    tables,
-    migrate: ({ items }, old) => items.put("count", [...old.items.range(Object({ prefx: "b" }))].length),
-    commands: {},
-    queries: { count: ({ items }) => items.get("count") },
-  });
-  await using cluster = await testCluster({ machine: counted, upgradeFrom, size: 1, logger: SILENT });
-  await Object(cluster.node(1).commands).add();
-  expect(await (await cluster.upgrade(1)).queries.count()).toBe(1);
+test("a handler cannot delete up to an undefined bound, except in an earlier format", async () => {
+  const { commands, queries } = await standalone(machine);
+  await commands.fill(3);
+  await expect(commands.prune({ end: undefined })).rejects.toThrow("end is undefined");
+  await commands.count({ options: { end: undefined } });
+  await commands.prune({ start: undefined, limit: 1 });
+  expect(await queries.range()).toHaveLength(2);
+  const earlier = await standalone(machine, { format: 4 });
+  await earlier.commands.fill(3);
+  await earlier.commands.prune({ end: undefined });
+  expect(await earlier.queries.range()).toEqual([]);
 });
 
 test("the feed of a machine that is no database refuses to select tables", async () => {

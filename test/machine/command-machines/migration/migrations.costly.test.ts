@@ -429,6 +429,34 @@ test.each<[string, { previous?: Machine; version?: number; migrate?: (state: obj
   let nowMs = 0;
   const clock = { nowMs: () => (nowMs += 60_000), soon: queueMicrotask };
   const run = async () =>
-    enable(await openMachine(defineMachine({ initial: {}, commands: {}, ...options }), { clock }));
+    enable(
+      await openMachine(defineMachine({ initial: {}, commands: {}, ...options }), { clock, logger: SILENT }),
+    );
   await expect(run()).rejects.toThrow(message);
 });
+
+test.each(["old", "new"])(
+  "a mistaken range of the %s tables fails a migration, except in an earlier format",
+  async (side) => {
+    const tables = { items: table<string, number>() };
+    const previous = defineDurableMachine({
+      tables,
+      commands: { add: { apply: ({ items }) => items.put("a", 1) } },
+    });
+    const next = defineDurableMachine({
+      previous,
+      tables,
+      migrate: (state, old) => void [...(side === "old" ? old : state).items.range(Object({ prefx: "b" }))],
+      commands: {},
+    });
+    const migrate = async (format: number): Promise<void> => {
+      const old = await standalone(previous, { format });
+      await old.commands.add();
+      const { stateMachine } = await standalone(next);
+      await copyState(old.stateMachine, stateMachine);
+      await enable(stateMachine);
+    };
+    await expect(migrate(7)).rejects.toThrow('no option "prefx"');
+    await migrate(4);
+  },
+);
