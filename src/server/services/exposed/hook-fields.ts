@@ -58,12 +58,28 @@ function comparable(value: unknown): unknown {
 }
 
 /** A schema may change a value in place, such as a Date. Only the hook can have added one that is not plain data. */
-export function copyIfPlain(value: unknown): unknown {
+function copyIfPlain(value: unknown): unknown {
   try {
     return copyResult(value);
   } catch {
     return value;
   }
+}
+
+export function valueAt(root: unknown, path: readonly string[]): unknown {
+  return path.reduce((value: unknown, name) => Object(value)[name], root);
+}
+
+/** Returns a copy of an input with other values in these fields, or undefined if it cannot be copied. */
+export function copyWith(
+  input: unknown,
+  paths: readonly (readonly string[])[],
+  newValue: () => unknown,
+): unknown {
+  const copy = copyIfPlain(input);
+  if (copy === input) return undefined;
+  for (const path of paths) setField(Object(valueAt(copy, path.slice(0, -1))), path.at(-1) ?? "", newValue());
+  return copy;
 }
 
 /** Copies the input, with a getter for each field that the caller has not sent. */

@@ -1,6 +1,7 @@
 // A field that `expose.authorize` sets, and that the input's schema drops or a caller can replace.
 
-import { UninterpretedOptionSchema } from "@bufbuild/protobuf/wkt";
+import { create } from "@bufbuild/protobuf";
+import { SourceContextSchema, UninterpretedOptionSchema } from "@bufbuild/protobuf/wkt";
 import { Code } from "@connectrpc/connect";
 import { type } from "arktype";
 import * as v from "valibot";
@@ -154,6 +155,38 @@ test.for([[undefined], [{}]])(
         await expect(echo(input)).rejects.toThrow("put it after ...input");
   },
 );
+
+test.for<[string, (row: object) => object, (input: object) => object]>([
+  ["an object", (row) => ({ row }), (input) => ({ row: { tenant: "own", ...Object(input).row } })],
+  [
+    "an array",
+    (row) => ({ rows: [row] }),
+    (input) => ({ rows: Object(input).rows.map((row: object) => ({ tenant: "own", ...row })) }),
+  ],
+])("a field before the caller's is refused in %s of the input", async ([, inputOf, complete]) => {
+  const schema = z.object({ row: byName, rows: z.array(byName) }).partial();
+  for (const echo of await echoes(schema, (input) => ({ input: complete(input) })))
+    for (const row of [{ id: 1 }, { id: 1, tenant: "other" }])
+      await expect(echo(inputOf(row))).rejects.toThrow(/field rows?\.(0\.)?tenant, but a caller/);
+});
+
+test.for<[string, (input: { id?: number; limit?: number }) => object]>([
+  ["picks them", ({ id, limit }) => ({ tenant: "own", limit, id })],
+  ["has a default parameter", ({ id, limit = 50 }) => ({ tenant: "own", limit, id })],
+  ["falls back to a default", (input) => ({ ...input, limit: input.limit ?? 50, tenant: "own" })],
+])("callers may send and omit optional fields if the hook %s", async ([, complete]) => {
+  const schema = byName.extend({ id: z.number().optional(), limit: z.number().optional() });
+  for (const echo of await echoes(schema, (input) => ({ input: complete(input) })))
+    for (const input of [{ id: 1 }, {}, { id: 1, limit: 3 }])
+      expect(await echo(input)).toMatchObject({ ...input, tenant: "own" });
+});
+
+test("a field before a protobuf message is refused, although the message has an empty one", async () => {
+  const hook = (input: object) => ({ input: { fileName: "own", ...input } });
+  for (const echo of await echoes(SourceContextSchema, hook))
+    for (const input of [{}, { fileName: "other" }])
+      await expect(echo(create(SourceContextSchema, input))).rejects.toThrow("put it after ...input");
+});
 
 test("a correct hook is asked about an empty input only once more", async () => {
   const hook = vi.fn(addTenant);
