@@ -2,11 +2,12 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { Readable } from "node:stream";
 import type { DescMethod } from "@bufbuild/protobuf";
-import { Code, type Transport } from "@connectrpc/connect";
+import { Code, createClient, type Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, test } from "vitest";
-import { CallService } from "../../../src/gen/service_pb.js";
+import { CallService, DatabaseService, TableService } from "../../../src/gen/service_pb.js";
 import { embedRaftNode } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { readLocalToken } from "../../../src/server/security/local-token.js";
@@ -15,6 +16,7 @@ import { OPERATOR_PATHS } from "../../../src/server/services/monitoring/operator
 import { expose, shop, startShop } from "../../client/database/shop.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { errorOfCall, everyMethod } from "../../support/every-method.js";
+import { collect } from "../../support/iteration.js";
 import { addressesFor, startHost } from "../../support/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -101,9 +103,8 @@ async function startWithAddresses(): Promise<Visitor[]> {
   ];
 }
 
-async function startGroups(place: "host" | "group"): Promise<Visitor[]> {
+async function startGroups(list: object): Promise<Visitor[]> {
   const members = await addressesFor(1);
-  const list = place === "host" ? { expose } : { group: () => ({ expose }) };
   const host = await startHost(members[0], { machine: shop, insecurePeers: true, logger: SILENT, ...list });
   await host.createGroup({ id: 0, members });
   return visitorsByToken(overGrpc(members[0].address));
@@ -124,8 +125,12 @@ async function startWithCertificates(): Promise<Visitor[]> {
   ];
 }
 
+function headersOf(token: string | undefined): Record<string, string> {
+  return token === undefined ? {} : { authorization: `Bearer ${token}` };
+}
+
 async function verdictOn(method: DescMethod, { transport, token }: Visitor): Promise<string> {
-  const error = await errorOfCall(transport, method, token ? { authorization: `Bearer ${token}` } : {});
+  const error = await errorOfCall(transport, method, headersOf(token));
   if (error?.code === Code.Unimplemented && /unknown method|404/.test(error.message)) return "absent";
   // The handlers refuse most of these empty requests for reasons of their own.
   return error?.code === Code.PermissionDenied && /expose does not cover/.test(error.message)
@@ -141,8 +146,13 @@ test("every RPC has a row", async () => {
 test.for<[string, () => Promise<Visitor[]>, RegExp]>([
   ["a node with addresses", startWithAddresses, /Host/],
   ["a node with certificates", startWithCertificates, /Host|Discovery/],
-  ["a host with a list", () => startGroups("host"), /Discovery/],
-  ["a host whose group has a list", () => startGroups("group"), /Discovery/],
+  ["a host with a list", () => startGroups({ expose }), /Discovery/],
+  ["a host whose group has a list", () => startGroups({ group: () => ({ expose }) }), /Discovery/],
+  [
+    "a host with an empty list, whose group has the machine",
+    () => startGroups({ machine: undefined, expose: {}, group: () => ({ machine: shop }) }),
+    /Discovery|Database/,
+  ],
 ])("each caller reaches only its RPCs on %s", async ([, start, absentServices]) => {
   const visitors = await start();
   const found: Record<string, string> = {};
@@ -170,12 +180,34 @@ test.for<[string, () => Promise<Visitor[]>, RegExp]>([
   expect(found).toEqual(expected);
 });
 
-test("a guest reads every page", async () => {
+test("the calls in a stream of CallService are authorized one by one", async () => {
+  const { address } = await startShop();
+  const calls = [DatabaseService.method.describe, TableService.method.listTables].map((method, id) => ({
+    id,
+    path: `/${method.parent.typeName}/${method.name}`,
+  }));
+  const baseUrl = `http://${address}`;
+  const transport = createConnectTransport({ baseUrl, httpVersion: "2", acceptCompression: [] });
+  for (const { name, token, isOperator } of visitorsByToken(transport)) {
+    const responses = createClient(CallService, transport).exchange(Readable.from([{ calls }]), {
+      headers: headersOf(token),
+    });
+    const answers = (await collect(responses)).flatMap(({ answers }) => answers);
+    const refused = answers
+      .filter(({ outcome }) => outcome.case === "error" && outcome.value.code === Code.PermissionDenied)
+      .map(({ id }) => id);
+    expect([name, answers.length, refused]).toEqual([name, 2, isOperator ? [] : [1]]);
+  }
+});
+
+test("each caller reads every page", async () => {
   const { replica } = await startShop({ http: "127.0.0.1:0" });
   await replica.read(() => {});
   expect(PAGES_FOR_GUESTS).toEqual(OPERATOR_PATHS);
-  for (const path of [...PAGES_FOR_GUESTS, "/"]) {
-    const { status } = await fetch(`http://127.0.0.1:${replica.httpAddress?.port}${path}`);
-    expect([path, status]).toEqual([path, 200]);
-  }
+  const baseUrl = `http://127.0.0.1:${replica.httpAddress?.port}`;
+  for (const { name, token } of visitorsByToken(createConnectTransport({ baseUrl, httpVersion: "1.1" })))
+    for (const path of [...PAGES_FOR_GUESTS, "/"]) {
+      const { status } = await fetch(baseUrl + path, { headers: headersOf(token) });
+      expect([name, path, status]).toEqual([name, path, 200]);
+    }
 });

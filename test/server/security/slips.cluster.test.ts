@@ -23,6 +23,13 @@ test.for<[string, (tokensFile: string) => object]>([
   await expect(startShop(optionsOf(newTokensFile()))).rejects.toThrow(`${name} is not an option`);
 });
 
+test("a group does not open with tokens that its host lacks", async () => {
+  const members = await addressesFor(1);
+  const group = () => Object({ access: { tokensFile: newTokensFile() } });
+  const host = await startHost(members[0], { machine: shop, group });
+  await expect(host.createGroup({ id: 1, members })).rejects.toThrow("give it to startRaftHost");
+});
+
 test("a program may pass its own settings beside the options that use them", async () => {
   const tokensFile = newTokensFile();
   await startShop(Object({ tokensFile, accessKey: "key", access: { tokensFile } }));

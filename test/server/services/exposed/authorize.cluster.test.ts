@@ -188,6 +188,13 @@ test("a hook beside expose is refused, on a node, a host and a group", async () 
   await expect(host.createGroup({ id: 1, members })).rejects.toThrow("move it into expose");
 });
 
+test("a hook among the options of a host is refused if only a group has a list", async () => {
+  const members = await addressesFor(1);
+  const stray = Object({ authorize: () => false });
+  const host = await startHost(members[0], { machine: shop, group: () => ({ expose }), ...stray });
+  await expect(host.createGroup({ id: 1, members })).rejects.toThrow("move it into expose");
+});
+
 test("a group with its own list inherits the hook of its host, unless it has one", async () => {
   const members = await addressesFor(1);
   const host = await startHost(members[0], {
