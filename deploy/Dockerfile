@@ -28,8 +28,7 @@ COPY deploy/docker/healthcheck.mjs ./
 COPY LICENSE ./
 # The compiler does not make its output executable.
 RUN chmod 0755 dist/cli/main.js \
-    && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/raft-node \
-    && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/placement-center
+    && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/raft-node
 
 # Fewer arenas and a smaller young generation save some of a node's memory (docs/reference/performance.md).
 ENV NODE_ENV=production \
@@ -42,7 +41,7 @@ ENV NODE_ENV=production \
 
 USER 10001:10001
 # Loading the code fills Node's compile cache, which holds only for the same user and NODE_OPTIONS. A node only needs to read it.
-RUN placement-center start --check-config --cluster-id image --addresses node:7001 --advertise node:7001 --insecure-peers > /dev/null \
+RUN raft-node start --check-config --cluster-id image --addresses node:7001 --advertise node:7001 --insecure-peers > /dev/null \
  && node --eval "require('pino')"
 VOLUME /var/lib/placement-center
 EXPOSE 7001 8001
@@ -50,5 +49,5 @@ EXPOSE 7001 8001
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
   CMD ["node", "/opt/placement-center/healthcheck.mjs"]
 # The exec form lets the node receive SIGTERM, so that it can transfer leadership before it exits.
-ENTRYPOINT ["placement-center"]
+ENTRYPOINT ["raft-node"]
 CMD ["start"]

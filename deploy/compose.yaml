@@ -1,6 +1,6 @@
 # Runs three nodes on one machine, for evaluation. Start them in the root of the repository:
 #   docker compose --file deploy/compose.yaml up --build --detach --wait
-#   docker compose --file deploy/compose.yaml exec node-1 placement-center status
+#   docker compose --file deploy/compose.yaml exec node-1 raft-node status
 # The network is internal, so the nodes can trust it (PLACEMENT_INSECURE_PEERS). README.md describes the changes for TLS and
 # for external clients.
 

@@ -175,9 +175,7 @@ function shownDeclarations(member) {
 function isPublic(node) {
   const isOurs = !posix.relative(root, node.getSourceFile().fileName).includes("node_modules/");
   return (
-    isOurs &&
-    !/^(#|private |protected )/.test(node.getText()) &&
-    !/@deprecated|@hidden/.test(node.getFullText())
+    isOurs && !/^(#|private |protected )/.test(node.getText()) && !node.getFullText().includes("@hidden")
   );
 }
 

@@ -1,4 +1,4 @@
-// Runs placement center nodes as an operator would: one `placement-center start` process each.
+// Runs placement center nodes as an operator would: one `raft-node start` process each.
 
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";

@@ -39,7 +39,7 @@ groups:
           severity: warning
         annotations:
           summary: "Voter {{ $labels.voter }} at {{ $labels.address }} does not respond, and is not in a node's addresses"
-          description: "It still counts towards the majority. If it should stay a member, start it, and add its address to every list. Only if it is gone for good, run `placement-center member remove {{ $labels.voter }}`. See docs/operate/members.md, A voter that is not listed."
+          description: "It still counts towards the majority. If it should stay a member, start it, and add its address to every list. Only if it is gone for good, run `raft-node member remove {{ $labels.voter }}`. See docs/operate/members.md, A voter that is not listed."
 
       - alert: PlacementCenterNoLeader
         expr: max by (job) (raftnode_server_has_leader{job="placement-center"}) == 0
@@ -66,7 +66,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} knows no leader for {{ $value }} groups"
-          description: "These groups have lost their majority, or this node is partitioned from it. Run placement-center doctor."
+          description: "These groups have lost their majority, or this node is partitioned from it. Run raft-node doctor."
 
       - alert: PlacementCenterGroupsFailed
         expr: raftnode_groups{job="placement-center",state="failed"} > 0
@@ -75,7 +75,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} groups have failed on {{ $labels.instance }}"
-          description: "These replicas do not vote, and do not recover automatically. Run placement-center doctor for the cause and the remedy."
+          description: "These replicas do not vote, and do not recover automatically. Run raft-node doctor for the cause and the remedy."
 
       - alert: PlacementCenterLeaderChanges
         expr: increase(raftnode_server_leader_changes_seen_total{job="placement-center"}[1h]) > 4
@@ -83,7 +83,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes within an hour"
-          description: "Run placement-center doctor --metrics to check the disk, the event loop and the network between the nodes."
+          description: "Run raft-node doctor --metrics to check the disk, the event loop and the network between the nodes."
 
       - alert: PlacementCenterNodeFailed
         expr: raftnode_server_running{job="placement-center"} == 0
@@ -173,7 +173,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is stuck: {{ $labels.cause }}"
-          description: "No leader confirms its reads (unconfirmed), or it does not apply committed entries (notApplying). Run placement-center doctor."
+          description: "No leader confirms its reads (unconfirmed), or it does not apply committed entries (notApplying). Run raft-node doctor."
 
       - alert: PlacementCenterOneWayLink
         expr: raftnode_network_one_way_peers{job="placement-center"} > 0
@@ -182,7 +182,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} hears from {{ $value }} nodes that it cannot reach"
-          description: "Its outgoing connections fail. Run placement-center doctor, which names these nodes."
+          description: "Its outgoing connections fail. Run raft-node doctor, which names these nodes."
 
       - alert: PlacementCenterDiverged
         expr: raftnode_server_diverged{job="placement-center"} == 1 or raftnode_groups_diverged{job="placement-center"} > 0
@@ -190,7 +190,7 @@ groups:
           severity: critical
         annotations:
           summary: "The state of {{ $labels.instance }} differs from that of other members"
-          description: "Clients may have read wrong data. Run `placement-center state diff`. See docs/operate/diverged-replicas.md."
+          description: "Clients may have read wrong data. Run `raft-node state diff`. See docs/operate/diverged-replicas.md."
 
       - alert: PlacementCenterOutOfSpace
         expr: raftnode_server_out_of_space{job="placement-center"} == 1 and on (job, instance) (raftnode_server_is_leader{job="placement-center"} == 1 or raftnode_groups_led{job="placement-center"} > 0)

@@ -52,8 +52,9 @@ const MOVED = {
   "ready-loop": ["library/ready-loop", "reference/core", "library/storage"],
   recovery: ["operate/recovery", "operate/backups"],
   "reference/backups-and-recovery": ["operate/backups", "operate/recovery"],
-  "reference/file-formats": ["internals/file-formats", "reference/older-versions"],
+  "reference/file-formats": ["internals/file-formats", "operate/upgrading"],
   "reference/messages": ["operate/troubleshooting"],
+  "reference/older-versions": ["operate/upgrading"],
   "reference/special-cases": [
     "operate/troubleshooting",
     "operate/members",
@@ -75,7 +76,7 @@ const MOVED = {
   testing: ["internals/testing"],
   "testing-your-machine": ["database/testing", "reference/test-tools"],
   troubleshooting: ["operate/troubleshooting", "reference/command"],
-  upgrading: ["operate/upgrading", "reference/older-versions"],
+  upgrading: ["operate/upgrading"],
   "upgrading-your-machine": ["reference/upgrading-your-machine"],
 };
 

@@ -15,7 +15,7 @@ const out = join(site, "reference");
 const exported = exportedNames();
 
 await ensureBuilt();
-// All current names form one module, so that each has one page, and deprecated aliases have none.
+// All names form one module, so that each has one page.
 mkdirSync(input, { recursive: true });
 writeFileSync(join(input, "api.d.ts"), (await Promise.all([...exported].map(exportOf))).join(""));
 const tsconfig = {

@@ -66,10 +66,8 @@ export function tailor(app, specifiers) {
   return exported;
 }
 
-/** Removes deprecated members and the pages that users have no need for, and sorts the other pages into categories. */
+/** Removes the pages that users have no need for, and sorts the other pages into categories. */
 function arrange(project, exported) {
-  const members = project.getReflectionsByKind(ReflectionKind.SomeMember);
-  for (const member of members.filter((one) => one.isDeprecated())) project.removeReflection(member);
   const needed = new Set(exported.keys());
   // The loop also visits the pages that it adds. It ends at classes that are not exported, which lead into the implementation.
   for (const page of needed) {

@@ -143,7 +143,7 @@ export interface ClusterMembers {
   readonly index: bigint;
   /** Whether a joint change of several members is in progress. */
   readonly joint: boolean;
-  /** The new voters during a joint change, which needs a majority of these and of `votersOutgoing`. Nodes up to 0.5.0 omit both. */
+  /** The new voters during a joint change, which needs a majority of these and of `votersOutgoing`. */
   readonly votersIncoming?: readonly NodeId[];
   /** The former voters during a joint change. */
   readonly votersOutgoing?: readonly NodeId[];

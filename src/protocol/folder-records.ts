@@ -41,7 +41,7 @@ export function formatRecords({ asOf, folders, recoveredAt }: FolderRecords): st
   return recoveredAt === undefined ? `${asOf};${list}` : `${asOf};${list};${recoveredAt}`;
 }
 
-/** Returns undefined for any other text. Older versions and foreign members send none. */
+/** Returns undefined for any other text. Foreign members send none. */
 export function parseRecords(text: string): FolderRecords | undefined {
   const [asOf = "", list = "", recoveredAt = ""] = text.split(";");
   if (!NUMBER.test(asOf)) return undefined;

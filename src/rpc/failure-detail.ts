@@ -4,12 +4,10 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { FailureDetail_Kind, FailureDetailSchema } from "../gen/service_pb.js";
 
-/** The messages of connect-es and of nodes up to 0.6.0, which send no detail. Clients up to 0.6.0 compare them too. */
+/** The messages of connect-es, which sends no detail. */
 const TEXTS: readonly (readonly [RegExp, FailureDetail_Kind])[] = [
   [/is larger than configured writeMaxBytes/, FailureDetail_Kind.RESPONSE_TOO_LARGE],
   [/is larger than configured/, FailureDetail_Kind.REQUEST_TOO_LARGE],
-  [/^this node has no memory for more calls/, FailureDetail_Kind.NO_MEMORY],
-  [/this node (does not expose|exposes the changes of no table)/, FailureDetail_Kind.NOT_EXPOSED],
 ];
 
 export function errorOfKind(kind: FailureDetail_Kind, message: string): ConnectError {

@@ -22,7 +22,7 @@ function failed(reason: string, outcome: WriteOutcome = "notApplied", cause?: un
 
 describe("advice after a failure", () => {
   const START = /^it failed; start a node there, or name others with --endpoints/;
-  const DOCTOR = /^it failed; run `placement-center doctor`/;
+  const DOCTOR = /^it failed; run `raft-node doctor`/;
   const RENEW = /^it failed; the certificate in .* expired on [^;]*$/;
   const CHECK = /^it failed; it may or may not have taken effect: check before you retry$/;
   const NONE = /^it failed$/;

@@ -1,4 +1,4 @@
-// `placement-center member replace` on three real nodes and a new one. The old member may be the leader, a rerun completes an
+// `raft-node member replace` on three real nodes and a new one. The old member may be the leader, a rerun completes an
 // interrupted replacement, and invalid requests are rejected before any change.
 
 import { expect, onTestFinished, test } from "vitest";

@@ -178,7 +178,7 @@ test("main sets the command's exit status and unsets its own empty variables", a
   for (const [name, value] of Object.entries(variables)) vi.stubEnv(name, value);
   recordStream("stdout");
   const notes = recordStream("stderr");
-  process.argv = ["node", "placement-center", "completion", "tcsh"];
+  process.argv = ["node", "raft-node", "completion", "tcsh"];
   await import("../../src/cli/main.js");
   expect([process.exitCode, notes]).toEqual([ExitStatus.usage, [expect.stringMatching(/^error: .*'tcsh'/)]]);
   expect(Object.keys(variables).filter((name) => name in process.env)).toEqual([

@@ -1,7 +1,5 @@
 // Behaviour shared by all commands: help, the version, and how each outcome maps to an exit status and a message.
 
-import { mkdirSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "../../src/cli/exit-status.js";
@@ -9,7 +7,6 @@ import { type Output, OutputClosed } from "../../src/cli/output.js";
 import { runProgram } from "../../src/cli/program.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { packageVersion } from "../../src/server/package-files.js";
-import { temporaryFolder } from "../support/temporary-folder.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
@@ -40,36 +37,14 @@ test("exit statuses are stable, and their names are the default error reasons", 
 
 describe("help", () => {
   test.each(["", "--help", "start --help", "completion bash", "completion zsh", "completion fish"])(
-    "`raft-node %s` uses that name",
+    "`raft-node %s` uses that name, also when it is run as placement-center",
     async (line) => {
-      vi.spyOn(process, "argv", "get").mockReturnValue(["node", "/usr/bin/raft-node"]);
+      vi.spyOn(process, "argv", "get").mockReturnValue(["node", "/usr/bin/placement-center"]);
       const { lines, notes } = await runInProcess(...line.split(" ").filter(Boolean));
       expect(lines.join() + notes).toContain("raft-node ");
       expect(lines.join() + notes).not.toContain("placement-center");
     },
   );
-
-  test.each([
-    ["a finding", "doctor FOLDER"],
-    ["an error", "snapshot verify FOLDER/backup.zst"],
-  ])("the advice in %s uses that name, but JSON and the folder's name stay the same", async (_, line) => {
-    const folder = join(temporaryFolder(), "placement-center");
-    mkdirSync(join(folder, "log"), { recursive: true });
-    writeFileSync(join(folder, "log/raft.mdb"), "damaged".repeat(10_000));
-    writeFileSync(join(folder, "backup.zst"), Buffer.from("28b52ffd".repeat(100), "hex"));
-    const args = line.split(" ").map((word) => word.replace("FOLDER", folder));
-    // The free space of the disk changes between the runs.
-    const runAsJson = async (): Promise<string> =>
-      JSON.stringify(await runInProcess(...args, "--json")).replace(/\d+ MiB are free, \d+ %/, "");
-    const json = await runAsJson();
-    vi.spyOn(process, "argv", "get").mockReturnValue(["node", "/usr/bin/raft-node"]);
-    expect(await runAsJson()).toBe(json);
-    const { lines, notes } = await runInProcess(...args);
-    const text = lines.join() + notes;
-    expect(text).toMatch(/raft-node [^`]*`/);
-    expect(text).toContain(folder);
-    expect(text.replaceAll(folder, "")).not.toContain("placement-center");
-  });
 
   test("--help prints to standard output and lists the exit statuses", async () => {
     const { status, lines, notes } = await runInProcess("--help");
@@ -92,7 +67,7 @@ describe("help", () => {
     async (word) => {
       const { status, lines, notes } = await runInProcess(...(word === "" ? [] : [word]));
       expect([status, lines]).toEqual([ExitStatus.usage, []]);
-      expect(notes).toMatch(new RegExp(`^Usage: placement-center ${word}`));
+      expect(notes).toMatch(new RegExp(`^Usage: raft-node ${word}`));
       expect(notes).not.toContain("error:");
     },
   );

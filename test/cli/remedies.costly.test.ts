@@ -16,7 +16,7 @@ test("every remedy names only commands and flags that exist", () => {
 
 test.skipIf(process.platform === "win32")("a path in a command stays one argument in a shell", () => {
   const folder = "it's my $HOME; echo *";
-  const [, line] = /placement-center (.*)`/.exec(adviceOf(remedy("listDamage", folder))) ?? [];
+  const [, line] = /raft-node (.*)`/.exec(adviceOf(remedy("listDamage", folder))) ?? [];
   const printed = execFileSync("sh", ["-c", `printf '%s\\n' ${line}`], { encoding: "utf8" });
   expect(printed).toBe(`log\nverify\n${folder}\n`);
 });

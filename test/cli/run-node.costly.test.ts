@@ -1,4 +1,4 @@
-// `placement-center start` in this process with a fake node: signal handling, how its exit is reported, and cleanup.
+// `raft-node start` in this process with a fake node: signal handling, how its exit is reported, and cleanup.
 
 import fs from "node:fs";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";

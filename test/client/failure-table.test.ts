@@ -1,4 +1,4 @@
-// Tests that clients understand the errors that have no ErrorDetail: by their detail, and by their text if an older node has sent them.
+// Tests that clients understand the errors that have no ErrorDetail: by their detail, and those of connect-es by their text.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
@@ -11,10 +11,10 @@ import { callErrorOf, connectErrorOf } from "../../src/rpc/wire/call-error.js";
 import { notExposed } from "../../src/server/services/exposed/remote-output.js";
 import { endOf, inOrder, scriptedClient } from "./scripted-nodes.js";
 
-describe.each<[string, (error: ConnectError) => ConnectError]>([
-  ["with another wording", (error) => connectErrorOf({ ...callErrorOf(error), message: "reworded" })],
-  ["without a detail", ({ rawMessage, code }) => new ConnectError(rawMessage, code)],
-])("an error %s", (_, received) => {
+const received = (error: ConnectError): ConnectError =>
+  connectErrorOf({ ...callErrorOf(error), message: "reworded" });
+
+describe("an error with a detail, whatever its wording,", () => {
   test.each([
     { error: tooLarge("readMaxBytes", 1), outcome: "notApplied", isFinal: true },
     { error: tooLarge("writeMaxBytes", 1), outcome: "unknown", isFinal: true },
@@ -40,4 +40,12 @@ describe.each<[string, (error: ConnectError) => ConnectError]>([
 test("a failure that only quotes a lack of memory leaves the outcome unknown", () => {
   const quoting = new ConnectError(outOfMemory().rawMessage, Code.Unavailable);
   expect(failureOf(quoting, "a:1", true, () => false).outcome).toBe("unknown");
+});
+
+test.each([
+  ["readMaxBytes", "notApplied"],
+  ["writeMaxBytes", "unknown"],
+] as const)("connect-es's error for %s has the outcome %s", (limit, outcome) => {
+  const { rawMessage, code } = tooLarge(limit, 1);
+  expect(failureOf(new ConnectError(rawMessage, code), "a:1", true, () => false).outcome).toBe(outcome);
 });

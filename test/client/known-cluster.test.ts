@@ -7,7 +7,7 @@ import { type KnownCluster, type Verdict, verdictOn } from "../../src/client/kno
 import { PlacementClient } from "../../src/client/store/client.js";
 import { NodeIdentitySchema } from "../../src/gen/service_pb.js";
 import { EXPECTED_CLUSTER_HEADER } from "../../src/rpc/wire/headers.js";
-import { endOf, failsWith, inOrder, scriptedClient } from "./scripted-nodes.js";
+import { endOf, failsWith, scriptedClient } from "./scripted-nodes.js";
 
 /** @param addresses one letter each */
 function cluster(
@@ -179,18 +179,6 @@ test.each<[string, KnownCluster, string, string, object]>([
   await endOf(watch.next());
   current = other;
   expect(await endOf(watch.next())).toMatchObject(end);
-});
-
-test("a client still names its cluster's folders after a node of an earlier version has responded", async () => {
-  const folders = OWN.identity?.folders ?? "";
-  const older = { clusterId: "shop", membership: { members: [{ address: "a:1" }] } };
-  const { client, callsOf } = scriptedClient(inOrder("Members", { ...older, identity: { folders } }, older));
-  for (const key of ["first", "second", "third"]) {
-    await endOf(client.get(key));
-    await vi.advanceTimersByTimeAsync(3_600_000);
-  }
-  expect(callsOf("Members")).toHaveLength(3);
-  expect(callsOf("Get").at(-1)?.headers.get(EXPECTED_CLUSTER_HEADER)).toBe(`${folders} shop recovered-at=0`);
 });
 
 test("a watch ends if its cluster was recovered under a new id", async () => {

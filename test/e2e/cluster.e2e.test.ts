@@ -1,4 +1,4 @@
-// Tests `placement-center cluster`, which `npm start` runs: three real processes with LMDB on disk.
+// Tests `raft-node cluster`, which `npm start` runs: three real processes with LMDB on disk.
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-// Runs the `placement-center` command lines that the parent sends, one at a time. Exits when the parent disconnects, unless a
+// Runs the `raft-node` command lines that the parent sends, one at a time. Exits when the parent disconnects, unless a
 // command has left a handle open.
 
 import { runProgram } from "../../dist/cli/program.js";

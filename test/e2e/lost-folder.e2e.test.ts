@@ -40,8 +40,7 @@ test("a voter that lost its data folder prints instructions that repair the clus
   const ended = await startNode(2, address, "--members", members).finished;
   expect(ended.status).toBe(1);
   const [, advice = ""] =
-    /node 2 has lost data[\s\S]*start a new node \(--join\).*`placement-center (.*)`/.exec(ended.stderr) ??
-    [];
+    /node 2 has lost data[\s\S]*start a new node \(--join\).*`raft-node (.*)`/.exec(ended.stderr) ?? [];
   expect(advice, ended.stderr).toMatch(/^member replace 2 /);
 
   await startNode(4, address, "--join").says(/"msg":"listening"/);

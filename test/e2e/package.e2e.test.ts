@@ -105,7 +105,7 @@ test("every entry point loads, and has types for ES modules and CommonJS", () =>
 test("the library and the command work when installed from a release archive", () => {
   project.write("main-job.js", MAIN_JOB);
   expect(project.node("main-job.js")).toBe("hello\n");
-  expect(project.command("get", "--help")).toContain("placement-center get");
+  expect(project.command("get", "--help")).toContain("raft-node get");
 });
 
 test.each(["yarn", "pnpm"] as const)(
@@ -199,7 +199,7 @@ test(
     ).toEqual([]);
     other.write("main-job.js", MAIN_JOB);
     expect(other.node("main-job.js")).toBe("hello\n");
-    expect(other.command("get", "--help")).toContain("placement-center get");
+    expect(other.command("get", "--help")).toContain("raft-node get");
     linkExamplePackages(other);
     await runExamples(other);
   },

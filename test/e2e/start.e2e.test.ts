@@ -1,4 +1,4 @@
-// Tests `placement-center start` with one real process: durability across SIGKILL, shutdown and startup errors.
+// Tests `raft-node start` with one real process: durability across SIGKILL, shutdown and startup errors.
 
 import { existsSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";

@@ -1,4 +1,4 @@
-// Helpers that run the `placement-center` command in a separate process and wait for its output.
+// Helpers that run the `raft-node` command in a separate process and wait for its output.
 
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -69,7 +69,7 @@ export function paste(line: string): Promise<Finished> {
   return new TestProcess("sh", ["-c", line], { cwd: PROJECT_ROOT }).finished;
 }
 
-/** A `placement-center cluster` shared by all tests of a file. */
+/** A `raft-node cluster` shared by all tests of a file. */
 export interface SharedCluster {
   readonly folder: string;
   readonly endpoints: readonly string[];

@@ -1,4 +1,4 @@
-// Tests `placement-center` with certificates and tokens, and its refusal to listen on a public address without them. Uses real
+// Tests `raft-node` with certificates and tokens, and its refusal to listen on a public address without them. Uses real
 // processes and generated certificates.
 
 import { writeFileSync } from "node:fs";

@@ -70,18 +70,6 @@ const COMMAND_MACHINES: Kind[] = [
 ];
 const KINDS: Kind[] = [...COMMAND_MACHINES, ["a database", defineDatabase(inTables), temporaryFolder]];
 
-test.each(COMMAND_MACHINES)(
-  "%s can be rebuilt from its deprecated openBackend",
-  async (_, machine, folder) => {
-    const definition = {
-      commands: { add: { input: z.number(), apply: machine.commands.get("add")?.apply } },
-    };
-    const rebuilt: Counter = Reflect.construct(machine.constructor, [definition, machine.openBackend]);
-    const { commands } = await standalone(rebuilt, { dir: folder() });
-    expect([await commands.add(1), await commands.add(2)]).toEqual([1, 3]);
-  },
-);
-
 describe.each(KINDS)("%s", (_, machine, folder) => {
   const start = () => standalone(machine, { dir: folder() });
 

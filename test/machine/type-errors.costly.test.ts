@@ -4,24 +4,21 @@ import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, expectTypeOf, test } from "vitest";
-import { z } from "zod";
+import type { RaftHostOptions } from "../../src/advanced.js";
 import type { RemoteChange, RemoteDatabase } from "../../src/client.js";
 import type {
   EmbeddedNode,
   EmbeddedReplica,
   EmbedOptions,
   ExposeConfig,
-  ExposeOptions,
   embedRaftNode,
   RaftHost,
-  RaftHostOptions,
   RemoteCall,
   StateMachine,
   startRaftHost,
   View,
 } from "../../src/index.js";
 import {
-  type Backfill,
   type DatabaseReadTransaction,
   type DatabaseTransaction,
   defineDatabase,
@@ -30,7 +27,6 @@ import {
   type Replica,
   type TableBuilder,
   table,
-  type WritableTables,
 } from "../../src/machine/index.js";
 import type { Mistake } from "../../src/protocol/typed/mistake.js";
 import type { WithAddresses } from "../../src/server/process/address-list.js";
@@ -198,42 +194,13 @@ test("only the replica of a database needs waitForBackfill", () => {
   expectTypeOf<Parameters<Replica<typeof database>["waitForBackfill"]>[0]>().toEqualTypeOf<"fill">();
 });
 
-test("a program's own tables and replicas need no count, deleteBatch or scan", () => {
-  const indexed = { rows: table<string, { zone: string }>().index("byZone", ["zone"]) };
-  const rows = new Map<string, { zone: string }>();
-  const range = () => rows.entries();
-  const own = { rows: Object.assign(rows, { put() {}, range, index: () => ({ range }) }) };
-  const fill: Backfill<typeof indexed> = { table: "rows", apply() {} };
-  fill.apply(own satisfies DatabaseTransaction<typeof indexed>, ["a", { zone: "eu" }], { now: 0, index: 1n });
-  expectTypeOf<WritableTables<typeof indexed>>().toExtend<DatabaseTransaction<typeof indexed>>();
-  const database = defineDatabase({ tables: indexed, commands: {}, backfills: { fill } });
-  expectTypeOf<Omit<EmbeddedReplica<typeof database>, "scan">>().toExtend<Replica<typeof database>>();
-  expectTypeOf(own).toExtend<typeof database.types.state>();
-  const count = ({ stateMachine }: EmbeddedReplica<typeof database>) =>
-    stateMachine.state.rows.index("byZone").count();
-  expectTypeOf(count).returns.toBeNumber();
-});
-
-test("the deprecated ExposeOptions has a list of tables, and fits another release", () => {
-  const first = defineDatabase({
-    tables,
-    commands: { put: { input: z.object({ a: z.string() }), apply() {} } },
-  });
-  const second = defineDatabase({
-    tables,
-    commands: { put: { input: z.object({ b: z.string() }), apply() {} }, reset: { apply() {} } },
-  });
-  expectTypeOf<ExposeOptions<typeof first>["changes"]>().toEqualTypeOf<readonly "rows"[] | undefined>();
-  expectTypeOf<ExposeOptions<typeof first>>().toExtend<ExposeConfig<typeof second>>();
-});
-
 test("a generic helper infers the tables of a handler, and a table with an index can be annotated", () => {
   const rows: TableBuilder<string, { zone: string }, { readonly byZone: readonly ["zone"] }> = table<
     string,
     { zone: string }
   >().index("byZone", ["zone"]);
   const writing = <Tables>(all: DatabaseTransaction<Tables>) => all;
-  const reading = <Tables>(all: DatabaseReadTransaction<Tables>) => all;
+  const reading = <Tables>(all: DatabaseReadTransaction<Tables, true>) => all;
   const database = defineDatabase({
     tables: { rows },
     commands: { get: { apply: (all) => writing(all).rows.get("a")?.zone } },

@@ -357,7 +357,7 @@ test("a folder of format 5 keeps its index, and its backfill continues where it 
 });
 
 test("status and doctor quote a row's key unchanged, even if it looks like advice", async () => {
-  const key = "`placement-center status`";
+  const key = "`raft-node status`";
   const nodes = await nodesOf(1);
   await (await nodes.embed(1, withoutIndex)).commands.add({ [key]: "bad" });
   await nodes.embed(1, withIndex("bad"));

@@ -1,6 +1,7 @@
 // Starts real nodes in this process, with LMDB in a temporary folder and HTTP/2 on the loopback. They are closed when the test ends.
 
 import { expect } from "vitest";
+import type { MachineHostOptions, RaftHostOptions } from "../../src/advanced.js";
 import {
   type EmbeddedNode,
   type EmbeddedReplica,
@@ -9,9 +10,7 @@ import {
   embedRaftNode,
   type Machine,
   type MachineHost,
-  type MachineHostOptions,
   type RaftHost,
-  type RaftHostOptions,
   type StateMachine,
   startRaftHost,
 } from "../../src/index.js";

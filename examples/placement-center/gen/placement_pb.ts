@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file placement.proto.
  */
 export const file_placement: GenFile = /*@__PURE__*/
-  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJnCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCRINCgVlcG9jaBgFIAEoBCI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCIiChJEZWxldGVUb3BpY1JlcXVlc3QSDAoEbmFtZRgBIAEoCSJ1CgxXYXRjaFJlcXVlc3QSEgoFYWZ0ZXIYASABKARIAIgBARIhCgZjdXJzb3IYAiABKAsyES5wbGFjZW1lbnQuQ3Vyc29yEhYKCWJyb2tlcl9pZBgDIAEoDUgBiAEBQggKBl9hZnRlckIMCgpfYnJva2VyX2lkInoKDVdhdGNoUmVzcG9uc2USDQoFaW5kZXgYASABKAQSKAoKcGxhY2VtZW50cxgCIAMoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQSIQoGY3Vyc29yGAMgASgLMhEucGxhY2VtZW50LkN1cnNvchINCgVyZXNldBgEIAEoCCI7CgZDdXJzb3ISDQoFaW5kZXgYASABKAQSIgoEbGFzdBgCIAEoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQyxQIKEFBsYWNlbWVudFNlcnZpY2USUQoOUmVnaXN0ZXJCcm9rZXISIC5wbGFjZW1lbnQuUmVnaXN0ZXJCcm9rZXJSZXF1ZXN0GhgucGxhY2VtZW50LkJyb2tlclNlc3Npb24iA5ACAhJICglIZWFydGJlYXQSGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbhocLnBsYWNlbWVudC5IZWFydGJlYXRSZXNwb25zZSIDkAICElEKC0NyZWF0ZVRvcGljEh0ucGxhY2VtZW50LkNyZWF0ZVRvcGljUmVxdWVzdBoeLnBsYWNlbWVudC5DcmVhdGVUb3BpY1Jlc3BvbnNlIgOQAgISQQoFV2F0Y2gSFy5wbGFjZW1lbnQuV2F0Y2hSZXF1ZXN0GhgucGxhY2VtZW50LldhdGNoUmVzcG9uc2UiA5ACATABYgZwcm90bzM");
+  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJnCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCRINCgVlcG9jaBgFIAEoBCI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCIiChJEZWxldGVUb3BpY1JlcXVlc3QSDAoEbmFtZRgBIAEoCSJACgxXYXRjaFJlcXVlc3QSFgoJYnJva2VyX2lkGAMgASgNSACIAQFCDAoKX2Jyb2tlcl9pZEoECAEQAkoECAIQAyJ6Cg1XYXRjaFJlc3BvbnNlEg0KBWluZGV4GAEgASgEEigKCnBsYWNlbWVudHMYAiADKAsyFC5wbGFjZW1lbnQuUGxhY2VtZW50EiEKBmN1cnNvchgDIAEoCzIRLnBsYWNlbWVudC5DdXJzb3ISDQoFcmVzZXQYBCABKAgiFAoGQ3Vyc29ySgQIARACSgQIAhADMsUCChBQbGFjZW1lbnRTZXJ2aWNlElEKDlJlZ2lzdGVyQnJva2VyEiAucGxhY2VtZW50LlJlZ2lzdGVyQnJva2VyUmVxdWVzdBoYLnBsYWNlbWVudC5Ccm9rZXJTZXNzaW9uIgOQAgISSAoJSGVhcnRiZWF0EhgucGxhY2VtZW50LkJyb2tlclNlc3Npb24aHC5wbGFjZW1lbnQuSGVhcnRiZWF0UmVzcG9uc2UiA5ACAhJRCgtDcmVhdGVUb3BpYxIdLnBsYWNlbWVudC5DcmVhdGVUb3BpY1JlcXVlc3QaHi5wbGFjZW1lbnQuQ3JlYXRlVG9waWNSZXNwb25zZSIDkAICEkEKBVdhdGNoEhcucGxhY2VtZW50LldhdGNoUmVxdWVzdBoYLnBsYWNlbWVudC5XYXRjaFJlc3BvbnNlIgOQAgEwAWIGcHJvdG8z");
 
 /**
  * @generated from message placement.Placement
@@ -173,18 +173,6 @@ export const DeleteTopicRequestSchema: GenMessage<DeleteTopicRequest> = /*@__PUR
  */
 export type WatchRequest = Message<"placement.WatchRequest"> & {
   /**
-   * Only nodes of 0.7.0 resume from the `index` and the `cursor` of the last response.
-   *
-   * @generated from field: optional uint64 after = 1;
-   */
-  after?: bigint | undefined;
-
-  /**
-   * @generated from field: placement.Cursor cursor = 2;
-   */
-  cursor?: Cursor | undefined;
-
-  /**
    * Selects the placements on one broker, and the current placement of each partition that leaves it.
    *
    * @generated from field: optional uint32 broker_id = 3;
@@ -238,20 +226,11 @@ export const WatchResponseSchema: GenMessage<WatchResponse> = /*@__PURE__*/
   messageDesc(file_placement, 8);
 
 /**
- * The position from which a node of 0.7.0 resumes.
+ * Marks a response as a part of a larger whole.
  *
  * @generated from message placement.Cursor
  */
 export type Cursor = Message<"placement.Cursor"> & {
-  /**
-   * @generated from field: uint64 index = 1;
-   */
-  index: bigint;
-
-  /**
-   * @generated from field: placement.Placement last = 2;
-   */
-  last?: Placement | undefined;
 };
 
 /**

@@ -12,7 +12,7 @@ import type { StorageFaultCode } from "../../raft/storage/storage-fault.js";
  * - `backupUnwritable`, `noSpace`: the file system refused a write, or is too full.
  * - `fileExists`, `folderNotEmpty`, `folderUnusable`: the target cannot be used.
  * - `locked`: another process is writing the same target.
- * - `noLeader`, `behind`, `unreachable`: no node could provide a current backup. Try again.
+ * - `noLeader`, `unreachable`: no node could provide a current backup. Try again.
  * - `snapshotDamaged`: the node sent no snapshot.
  * - `incomplete`: some groups of a cluster could not be saved, or a group was not completely restored. The next attempt resumes.
  *   Also for a backup that was saved, but may lack the groups of nodes that did not respond.
@@ -29,7 +29,6 @@ export type BackupErrorReason =
   | "folderNotEmpty"
   | "folderUnusable"
   | "noLeader"
-  | "behind"
   | "unreachable"
   | "snapshotDamaged"
   | "incomplete"

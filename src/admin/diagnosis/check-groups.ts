@@ -217,9 +217,8 @@ function followedLeader({ processId, leaderId }: GroupReport): string {
 function checkLag(views: readonly GroupView[], earlierCommits: ReadonlyMap<bigint, bigint>): Finding[] {
   const behind = views.flatMap(({ id, voters, reports }) => {
     const commit = highestCommit(reports);
-    // Older versions report neither a term nor an applied index.
-    const able = reports.filter((report) => isRunning(report) && report.term !== 0n);
-    return able
+    return reports
+      .filter(isRunning)
       .filter(
         ({ processId, applied }) =>
           voters.includes(processId) && lags(applied, commit, earlierCommits.get(id)),

@@ -48,8 +48,7 @@ export function waitsForFormat({ kind, state }: DatabaseTaskStatus): boolean {
 /** Says why a task is paused or waiting. Returns an empty string for any other. */
 export function obstacleOf(task: DatabaseTaskStatus, hasManyGroups: boolean): string {
   const { state, waitingFor, failure } = task;
-  if (waitsForFormat(task))
-    return "it takes effect once every member responds and runs raft-node 0.7.0 or later";
+  if (waitsForFormat(task)) return "it takes effect once the leader has enabled its format";
   if (failure !== undefined) {
     const { row, table, groupId, error } = failure;
     return `row ${row} of table ${table}${hasManyGroups ? ` in group ${groupId}` : ""} has failed: ${error}`;

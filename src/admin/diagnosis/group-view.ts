@@ -15,7 +15,7 @@ export interface HostFacts {
   readonly processes: readonly ProcessReport[];
   /** One report per group and process. */
   readonly groups: readonly GroupReport[];
-  /** Undefined if the processes run an older version. */
+  /** Undefined if no process responds. */
   readonly directory?: ProcessDirectory | undefined;
   /** Where each process has responded that was asked directly. */
   readonly endpoints?: ReadonlyMap<bigint, string>;
@@ -29,7 +29,7 @@ export interface GroupView extends Voters {
   readonly up: readonly bigint[];
   /** 0 if there is no leader. */
   readonly leaderId: bigint;
-  /** The members according to the leader, or to a replica if there is none. Empty if that node runs an older version. */
+  /** The members according to the leader, or to a replica if there is none. */
   readonly members: readonly Member[];
 }
 

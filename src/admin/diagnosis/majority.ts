@@ -18,7 +18,6 @@ export interface VoterCount {
   readonly note: string;
 }
 
-/** Versions up to 0.5.0 do not say which voters are new, so all of them count as one set. */
 export function votersOf({ members, votersIncoming, votersOutgoing }: Membership): Voters {
   if (votersOutgoing.length > 0) return { voters: votersIncoming, votersOutgoing };
   return { voters: members.filter(({ learner }) => !learner).map(({ id }) => id), votersOutgoing };

@@ -87,7 +87,7 @@ export function planOperation(operation: Operation, state: ClusterState): TaskPl
     .map(
       ({ id }): GroupProblem => ({
         group: id,
-        problem: "there is no leader, or it runs an older version",
+        problem: "there is no leader",
       }),
     );
   const changes = layouts.flatMap((layout) => {

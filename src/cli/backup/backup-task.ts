@@ -14,7 +14,6 @@ const EXIT_STATUSES: Readonly<Partial<Record<BackupErrorReason, ExitStatus>>> = 
   usage: ExitStatus.usage,
   noLeader: ExitStatus.unavailable,
   unreachable: ExitStatus.unavailable,
-  behind: ExitStatus.unavailable,
 };
 
 export function clusterAccess(options: ClientOptions): ClusterAccess {

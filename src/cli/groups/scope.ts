@@ -105,8 +105,7 @@ export async function findScope(
   const hasGroup0 = host.groups.length > 0;
   const mayHideGroups = silent.length > MAX_SILENT;
   const isSingle = hasGroup0 && replicas <= host.groups.length && !mayHideGroups;
-  // Older versions, which have no directory, support only the calls to one group.
-  if (isSingle && (rule !== "process" || host.directory === undefined)) return { kind: "only", host };
+  if (isSingle && rule !== "process") return { kind: "only", host };
   if (rule === "all" || rule === "process") return { kind: "all", host, isSingle };
   if (hasGroup0) return { kind: "group", id: 0n, host };
   if (rule === "group0IfSeen" || !mayHideGroups) return { kind: "all", host };

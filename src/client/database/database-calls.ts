@@ -129,7 +129,7 @@ export class DatabaseCalls {
     try {
       return (await this.#read(DatabaseService.method.syncView, request, limits, affinity)).index;
     } catch (error) {
-      // A proxy may have passed the call to a node of an earlier version.
+      // A proxy may have passed the call to a node whose release does not expose the view.
       if (error instanceof ConnectError && error.code === Code.Unimplemented) return undefined;
       throw error;
     }

@@ -19,8 +19,7 @@ export interface FailedCall {
   readonly isClosed: boolean;
 }
 
-const NOT_EXPOSED =
-  "no node serves this call: check its names, and list them in their option expose, which needs raft-node 0.5.0 or later, 0.8.0 for a view, and 0.9.0 for a lease";
+const NOT_EXPOSED = "no node serves this call: check its names, and list them in their option expose";
 
 /** Whether the session of a command has expired, and no attempt can have been applied. */
 export function mayRenumber(error: unknown): boolean {

@@ -162,7 +162,7 @@ export async function* watchKeys(
 class WatchPosition {
   /** 0n until a node has named it. */
   storeId = 0n;
-  /** Empty until a node has named it. A recovery by an earlier version changes only this. */
+  /** Empty until a node has named it. A recovery before store format 5 changes only this. */
   #clusterId = "";
   /** The client's history to which `next` belongs, and that in which the current stream was opened. */
   readonly #history: { ofNext: number; ofStream: number };

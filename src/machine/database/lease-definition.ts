@@ -30,7 +30,7 @@ export interface LeaseDefinition<Tables, Name extends keyof Tables> {
    * end is retried. It does not run if a command deletes the row or changes its epoch. Default: the row is only deleted.
    */
   readonly onEnd?: (
-    tables: DatabaseTransaction<Tables, true>,
+    tables: DatabaseTransaction<Tables>,
     lease: EndedLease<KeyOf<Tables[Name]>, ValueOf<Tables[Name]>>,
     context: CommandContext,
   ) => void;

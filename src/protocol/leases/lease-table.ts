@@ -10,14 +10,14 @@ import { isObject } from "../values/object-kinds.js";
 import { elapsedMs, LeaseHolder, type Renewal, readClocks, reliableMs, STEP_SHARE } from "./lease-holder.js";
 import { describeLease, type LeaseId, leaseId } from "./lease-id.js";
 import type { LeaseSource } from "./lease-source.js";
-import type { DatabaseLeaseTable, HeldLease } from "./lease-types.js";
+import type { HeldLease, LeaseTable } from "./lease-types.js";
 import { RenewalBatches } from "./renewal-batches.js";
 import { whileHeld } from "./while-held.js";
 
 /** Behind a proxy, a client cannot see that its renewal has reached a frozen node. This leaves time for four attempts. */
 const RESEND_SHARE = 0.15;
 
-export function leaseTable(source: LeaseSource): DatabaseLeaseTable<unknown> {
+export function leaseTable(source: LeaseSource): LeaseTable<unknown> {
   const batches = new RenewalBatches(source);
   return {
     renew: async (key, epoch, options) => source.renew(leaseId(key, epoch), checked(options)),

@@ -31,6 +31,19 @@ export interface LeaseTable<Key> {
   hold(key: Readonly<Key>, epoch: bigint | number, options?: StateCallOptions): Promise<HeldLease>;
   /** Renews a lease once, and returns its TTL in milliseconds, which counts from this call. @throws the errors of `hold` */
   renew(key: Readonly<Key>, epoch: bigint | number, options?: StateCallOptions): Promise<number>;
+  /**
+   * Holds the lease of a row, runs `work`, and releases the lease when that returns or throws. After a lapse, or an error of
+   * an outage, it runs `work` again, which must therefore be safe to repeat. Runs never overlap, and an outage may have any length.
+   * @throws CommandRejected `notFound` if the lease has ended, or another final error of `hold`
+   * @throws RaftNodeError `nodeStopped` if the client or node is closed
+   * @throws any other error of `work`, unless the run's signal has aborted
+   */
+  whileHeld(
+    key: Readonly<Key>,
+    epoch: bigint | number,
+    work: (lease: LeaseRun) => unknown,
+    options?: WhileHeldOptions,
+  ): Promise<void>;
 }
 
 /** One run of the work of `whileHeld`. */
@@ -51,25 +64,11 @@ export interface WhileHeldOptions {
 }
 
 /** The `LeaseTable` of a client, a replica or a test cluster. */
-export interface DatabaseLeaseTable<Key> extends LeaseTable<Key> {
-  /**
-   * Holds the lease of a row, runs `work`, and releases the lease when that returns or throws. After a lapse, or an error of
-   * an outage, it runs `work` again, which must therefore be safe to repeat. Runs never overlap, and an outage may have any length.
-   * @throws CommandRejected `notFound` if the lease has ended, or another final error of `hold`
-   * @throws RaftNodeError `nodeStopped` if the client or node is closed
-   * @throws any other error of `work`, unless the run's signal has aborted
-   */
-  whileHeld(
-    key: Readonly<Key>,
-    epoch: bigint | number,
-    work: (lease: LeaseRun) => unknown,
-    options?: WhileHeldOptions,
-  ): Promise<void>;
-}
+export type DatabaseLeaseTable<Key> = LeaseTable<Key>;
 
 /** The type of `db.leases` and `replica.leases`. */
 export type LeaseTables<M extends TypedMachine> = {
-  readonly [Name in keyof LeaseKeysOf<M>]: DatabaseLeaseTable<LeaseKeysOf<M>[Name]>;
+  readonly [Name in keyof LeaseKeysOf<M>]: LeaseTable<LeaseKeysOf<M>[Name]>;
 };
 
 /** Maps each table of leases to the type of its keys. */

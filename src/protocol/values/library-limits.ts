@@ -13,7 +13,7 @@ export const LIMIT_MESSAGES = {
   data: (mib: number): string => `the command exceeds its limit of ${mib} MiB of data: ${SPLIT}`,
 } as const;
 
-/** Only callers get this. If it were in the log, a node of 0.6.0 would not recognize the limit, and hide it from its clients. */
+/** Only callers get this. The text in the log stays as stored logs have it. */
 const DELETION_ADVICE = ". To delete many rows, call deleteBatch once in each command";
 
 /** Returns the message of a failed handler if it is one of these. Only its numbers may vary, so it reveals no data. */

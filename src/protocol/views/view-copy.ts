@@ -123,7 +123,7 @@ export class ViewCopy {
     loading.write(id, known !== undefined && isSame(known, row) ? known : row);
   }
 
-  /** A node of 0.8.0 sends every value of a row, and deletions of rows that the copy has never had. */
+  /** Keeps only the last value of a row, and no deletion of a row that the copy has never had. */
   #hold(row: CopiedRow): void {
     const keyId = idOf(row.key);
     const id = `${row.table} ${keyId}`;

@@ -135,7 +135,7 @@ export type InputOfView<Types> = Types extends { readonly input: infer Input } ?
 export type TablesOfView<Types> = Types extends { readonly tables: infer Tables } ? Tables : never;
 
 /**
- * Gives an interface the member `views` only if the machine has views, because programs implement these interfaces. An interface
+ * Gives an interface the member `views` only if the machine has views, because the object has it only then. An interface
  * cannot extend a conditional type. But without views the two halves contradict each other, and so add no member.
  */
 export type ViewsMember<M extends TypedMachine, Functions> = ViewsOr<M, Functions, 0> &

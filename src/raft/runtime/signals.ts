@@ -1,5 +1,5 @@
 // The signals that the runtimes of a group exchange in fields that Raft leaves unused. The core knows nothing of them. They are part of
-// the wire format: proto/eraftpb.proto and docs/internals/signals.md list them, and older versions must keep understanding them.
+// the wire format: proto/eraftpb.proto and docs/internals/signals.md list them, and the last release must keep understanding them.
 
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
@@ -17,7 +17,7 @@ export function markDeclinesLeadership(messages: readonly Message[]): void {
   for (const message of messages) if (respondsToLeader(message)) message.priority = DECLINES_LEADERSHIP;
 }
 
-/** Declines leadership only until this node has applied its backlog. An older leader sees only that it declines. */
+/** Declines leadership only until this node has applied its backlog. */
 export function markLagging(messages: readonly Message[], backlog: bigint): void {
   markDeclinesLeadership(messages);
   for (const message of messages) if (respondsToLeader(message)) message.deprecatedPriority = backlog;
@@ -30,7 +30,7 @@ export function markApplied(messages: readonly Message[], applied: LogIndex): vo
       message.deprecatedPriority = message.commit - applied;
 }
 
-/** Returns an index that some member has applied, or 0. An older version seems to have applied all that it has committed. */
+/** Returns an index that some member has applied, or 0. A foreign member seems to have applied all that it has committed. */
 export function readApplied(message: Message): LogIndex {
   return reportsApplied(message) ? message.commit - message.deprecatedPriority : 0n;
 }
@@ -131,18 +131,14 @@ export function readAsleep({ context }: Message): number | undefined {
 
 const WORKS_ASLEEP = 1n;
 
-/** Tells the leader that entries and reads do not wake this node. An older version wakes, and then expects heartbeats. */
+/** Tells the leader that entries and reads do not wake this node. A leader of 0.13.0 would otherwise wake for each. */
 export function markWorksAsleep(response: Message): void {
   response.index = WORKS_ASLEEP;
 }
 
-export function worksAsleep(response: Message): boolean {
-  return response.index === WORKS_ASLEEP;
-}
-
 export type ComparisonSignalFields = MessageInitShape<typeof ComparisonSignalSchema>;
 
-/** To older versions and other implementations, this is a heartbeat response of a term that never has a leader. */
+/** To other implementations, this is a heartbeat response of a term that never has a leader. */
 export function comparisonMessage(from: NodeId, to: NodeId, fields: ComparisonSignalFields): Message {
   const signal = toBinary(ComparisonSignalSchema, create(ComparisonSignalSchema, fields));
   const context = Uint8Array.of(COMPARISON, ...signal);

@@ -67,7 +67,7 @@ export const GROUP_OPTION_NAMES: readonly string[] = Object.keys({
 
 /** Additional options for a process with a single group. */
 export interface SoleGroupOptions<M extends StateMachine> {
-  /** Returns the rules for tokens that are read-only or limited to some keys. Default: none. */
+  /** @internal Returns the rules for tokens that are read-only or limited to some keys. Default: none. */
   readonly storeRules?: ((stateMachine: M) => StoreRules) | undefined;
   /** Adds your own metrics to `/metrics`. */
   readonly prometheus?:

@@ -88,7 +88,7 @@ export class GroupDeletions {
       await callEach(this.host, peers, async (client, recipient) => {
         const options = { ...CALL, signal: this.#closing.signal };
         const { directory: theirs } = await client.updateDirectory({ recipient, directory: own }, options);
-        // An older version accepts the request, and drops the records.
+        // A process has confirmed the records only if its response has them.
         if (theirs === undefined || mergeDeletions(theirs.deletions, deletions) !== theirs.deletions) return;
         this.#confirmed.set(recipient.processId, deletions);
         pending.delete(recipient.processId);

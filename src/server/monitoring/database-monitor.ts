@@ -48,10 +48,12 @@ export class DatabaseMonitor {
   }
 
   /** Whether a node is a member of a group in which this machine is a database already. It can then not go back to `previous`. */
-  hasRunOn(id: NodeId, { storage }: Machine): boolean {
+  hasRunOn(id: NodeId, machine: Machine): boolean {
     return [...this.#open.values()].some(
       ({ node, database }) =>
-        database.schema === storage.database && database.isActive && memberIds(node.membership).includes(id),
+        database.schema === machine.storage.database &&
+        database.isActive &&
+        memberIds(node.membership).includes(id),
     );
   }
 

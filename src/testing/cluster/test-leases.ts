@@ -2,7 +2,7 @@
 
 import type { LeaseSource } from "../../protocol/leases/lease-source.js";
 import { leaseTable } from "../../protocol/leases/lease-table.js";
-import type { DatabaseLeaseTable } from "../../protocol/leases/lease-types.js";
+import type { LeaseTable } from "../../protocol/leases/lease-types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { NodeProcess } from "./node-process.js";
 
@@ -11,20 +11,20 @@ export function testLeases(
   sources: Iterable<LeaseSource>,
   nextNames: Iterable<string>,
   process: NodeProcess,
-): Record<string, DatabaseLeaseTable<unknown>> {
+): Record<string, LeaseTable<unknown>> {
   return Object.fromEntries([
     ...Array.from(nextNames, (name) => [name, unavailable(name)]),
     ...Array.from(sources, (source) => [source.table, advancingTime(source, process)]),
   ]);
 }
 
-function unavailable(name: string): DatabaseLeaseTable<unknown> {
+function unavailable(name: string): LeaseTable<unknown> {
   const problem = `this node runs the earlier release, which does not define the leases of ${name}`;
   const refuse = (): Promise<never> => Promise.reject(new RaftNodeError("proposalDropped", problem));
   return { hold: refuse, renew: refuse, whileHeld: refuse };
 }
 
-function advancingTime(source: LeaseSource, process: NodeProcess): DatabaseLeaseTable<unknown> {
+function advancingTime(source: LeaseSource, process: NodeProcess): LeaseTable<unknown> {
   const { hold, renew } = leaseTable({
     ...source,
     release: (...args) => process.call(() => source.release(...args)),

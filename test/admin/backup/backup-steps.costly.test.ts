@@ -127,7 +127,7 @@ describe("saving a backup", () => {
     const { index, checksum, sizeBytes } = served.info;
     const store = { revision: REVISION, keys: REVISION, sessions: 0n };
     expect(saved).toMatchObject({ index, checksum, sizeBytes, store, endpoint: LEADER });
-    expect(asked).toEqual(["leader", "range", `new snapshot of ${LEADER}`]);
+    expect(asked).toEqual(["leader", `new snapshot of ${LEADER}`]);
     expect(progress.at(0)).toEqual({ step: "received", doneBytes: 50n, totalBytes: sizeBytes });
     expect(progress.at(-1)).toEqual({ step: "received", doneBytes: sizeBytes, totalBytes: sizeBytes });
     expect(readFileSync(file).equals(readFileSync(source))).toBe(true);
@@ -135,7 +135,7 @@ describe("saving a backup", () => {
     expect(statSync(file).mode & 0o777).toBe(0o600);
 
     // A named node's state is accepted even if it is stale.
-    const { client: behind, asked: askedThen } = fakeClient(served, { revision: REVISION + 1n });
+    const { client: behind, asked: askedThen } = fakeClient(served);
     const request = saveOptions({ endpoint: "h:2" });
     expect((await saveBackup(behind, join(target, "other"), request)).endpoint).toBe("h:2");
     expect(askedThen).toEqual(["new snapshot of h:2"]);
@@ -151,16 +151,15 @@ describe("saving a backup", () => {
     expect(flushed).toContain(file);
   });
 
-  test("reads only the revision, and passes on the deadline and the signal", async () => {
+  test("passes on the deadline and the signal", async () => {
     const { served, file } = await setUp();
     const { client } = fakeClient(served);
-    const [range, leader, download] = (["range", "leader", "downloadSnapshot"] as const).map((name) =>
+    const [leader, download] = (["leader", "downloadSnapshot"] as const).map((name) =>
       vi.spyOn(client, name),
     );
     const request = saveOptions();
     await saveBackup(client, file, request);
     const limits = { deadlineMs: request.deadlineMs, signal: request.signal };
-    expect(range).toHaveBeenCalledWith({ prefix: "" }, { limit: 1, keysOnly: true, ...limits });
     expect(leader).toHaveBeenCalledWith(limits);
     expect(download).toHaveBeenCalledWith(LEADER, { take: true, linearizable: true, signal: request.signal });
   });
@@ -177,14 +176,13 @@ describe("saving a backup", () => {
   test.each<[string, Store, string]>([
     ["there is no leader", { leader: undefined }, "noLeader"],
     ["the leader's address is unknown", { address: "" }, "noLeader"],
-    ["the leader is behind", { revision: REVISION + 1n }, "behind"],
   ])("fails with a retryable reason when %s", async (_, store, reason) => {
     const { served, file } = await setUp();
     const saved = saveBackup(fakeClient(served, store).client, file, saveOptions());
     await expect(saved).rejects.toMatchObject({ reason });
   });
 
-  const follower = { id: 2n, clusterId: "c", linearizableDownloads: true };
+  const follower = { id: 2n, clusterId: "c" };
   test.each<[string, Readonly<Record<string, Partial<typeof follower>>>, string | undefined, string?]>([
     ["the leader responds", { [LEADER]: { id: 1n }, "t:2": {} }, LEADER],
     ["the leader cannot be reached", { "t:1": { clusterId: "other" }, "t:2": {} }, "t:2"],
@@ -195,7 +193,6 @@ describe("saving a backup", () => {
     ],
     ["only another cluster responds", { [LEADER]: { id: 1n, clusterId: "other" } }, undefined],
     ["the other node is no member", { "t:2": { id: 9n } }, undefined],
-    ["the other node may be stale", { "t:2": { linearizableDownloads: false } }, undefined],
     ["the leader has died", { "t:2": {} }, undefined, "h:2"],
   ])("uses only a current member if %s", async (_, nodes, source, laterLeader = LEADER) => {
     const { served, file } = await setUp();
@@ -214,10 +211,10 @@ describe("saving a backup", () => {
     expect(download.mock.calls).toMatchObject(source === undefined ? [] : [[source, { linearizable: true }]]);
   });
 
-  test("accepts a newer revision, and does not reuse a leftover partial file", async () => {
+  test("does not reuse a leftover partial file", async () => {
     const { served, file } = await setUp();
     writeFileSync(`${file}.partial`, "left", { mode: 0o644 });
-    await saveBackup(fakeClient(served, { revision: REVISION - 1n }).client, file, saveOptions());
+    await saveBackup(fakeClient(served).client, file, saveOptions());
     expect(statSync(file).mode & 0o777).toBe(0o600);
   });
 
@@ -297,7 +294,6 @@ describe("saving a backup", () => {
       { parts: ({ info, body }) => allParts({ info, body: Buffer.from(body).fill(7, 60, 61) }) },
       /damaged/,
     ],
-    ["an acknowledged write is missing", { revision: REVISION + 1n }, /is behind/],
   ])("keeps the old file and can be retried when %s", async (_, store, problem) => {
     const { served, target, file } = await setUp();
     writeFileSync(file, "older");

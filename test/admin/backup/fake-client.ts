@@ -32,7 +32,6 @@ export function* allParts({ info, body }: Served): Generator<SnapshotPart> {
 }
 
 export interface Store {
-  readonly revision?: bigint;
   readonly leader?: bigint | undefined;
   readonly address?: string;
   readonly parts?: Parts;
@@ -41,16 +40,11 @@ export interface Store {
 export function fakeClient(served: Served, store: Store = {}) {
   const asked: string[] = [];
   const client: BackupClient = {
-    range: async () => {
-      asked.push("range");
-      return { entries: [], revision: store.revision ?? REVISION, nextPageToken: undefined };
-    },
     leader: async () => {
       asked.push("leader");
       const id = "leader" in store ? store.leader : 1n;
       return { id, address: store.address ?? LEADER, term: TERM };
     },
-    // An older node, whose backup is compared with the revision.
     metrics: async () => create(MetricsResponseSchema),
     downloadSnapshot: async function* (endpoint, options) {
       asked.push(`${options?.take === true ? "new" : "old"} snapshot of ${endpoint}`);

@@ -44,7 +44,7 @@ test("a silent voter that a list omits is named, and its removal is the last opt
   expect(finding).toMatchObject({ severity: "warning", subject: "node 3" });
   expect(finding?.says).toContain("h:3 is not in the addresses of node 2");
   expect(finding?.remedy?.options[0]?.steps).toEqual([{ action: "start", nodes: ["3"] }]);
-  expect(finding?.advice).toMatch(/only if it is gone for good, run `placement-center member remove 3`$/);
+  expect(finding?.advice).toMatch(/only if it is gone for good, run `raft-node member remove 3`$/);
 });
 
 test("without a majority, the advice is to restore it before a removal", () => {

@@ -206,7 +206,7 @@ test.each<[string, HostOperation<bigint>, string, Situation, string]>([
     REMOVE_3,
     "|",
     { leaderId: 0n, third: EMPTY, down: 5n },
-    "there is no leader, or it runs an older version",
+    "there is no leader",
   ],
 ])("%s", (_, operation, members, situation, expected) => {
   expect(planned(operation, members, situation)).toBe(expected);

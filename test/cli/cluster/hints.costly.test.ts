@@ -22,8 +22,7 @@ function calledAs(script: string): void {
 const newCluster = (port?: number) => findCluster("no/such/folder", { port, httpPort: undefined });
 
 test.each([
-  ["/usr/bin/placement-center", "placement-center"],
-  ["/shop/node_modules/.bin/placement-center", "npx --no-install placement-center"],
+  ["/usr/bin/raft-node", "raft-node"],
   ["/shop/node_modules/.bin/raft-node", "npx --no-install raft-node"],
   [join(process.cwd(), "dist", "cli", "main.js"), "node dist/cli/main.js"],
   ["/some where/main.js", "node '/some where/main.js'"],
@@ -37,13 +36,13 @@ test.each([
 });
 
 test("every example uses the cluster's own ports", () => {
-  calledAs("/usr/bin/placement-center");
+  calledAs("/usr/bin/raft-node");
   const lines = exampleCommands(findCluster("no/such/folder", { port: 17_001, httpPort: 9_201 }));
   const at = "--endpoints 127.0.0.1:17001,127.0.0.1:17002,127.0.0.1:17003";
-  expect(lines.filter((line) => /placement-center|http/.test(line))).toEqual([
+  expect(lines.filter((line) => /raft-node|http/.test(line))).toEqual([
     ...[1, 2, 3].map((id) => `  node ${id}: http://127.0.0.1:920${id}/`),
     ...["put greeting hello", "get greeting", "status", "leader transfer"].map(
-      (command) => `  placement-center ${command} ${at}`,
+      (command) => `  raft-node ${command} ${at}`,
     ),
     expect.stringMatching(/^ {2}curl .* http:\/\/127.0.0.1:9201\/raftnode.v1.KvService\/Get$/),
   ]);
@@ -59,7 +58,7 @@ test("on Windows, commands have the quotes of cmd.exe", () => {
 });
 
 test("the restart command uses the node's folder and quotes its name", () => {
-  calledAs("/usr/bin/placement-center");
+  calledAs("/usr/bin/raft-node");
   const cluster = newCluster();
   const command = restartCommand(cluster, 2, "it's $HOME");
   const words = execFileSync("sh", ["-c", `printf '%s\\n' ${command}`], { encoding: "utf8" }).split("\n");
@@ -70,7 +69,7 @@ test("the restart command uses the node's folder and quotes its name", () => {
     "127.0.0.1:7002",
     "127.0.0.1:8002",
   ]);
-  expect(words.slice(0, 2)).toEqual(["placement-center", "start"]);
+  expect(words.slice(0, 2)).toEqual(["raft-node", "start"]);
   expect(after("--cluster-id")).toBe(cluster.clusterId);
   expect(after("--members")).toBe("1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003");
 });

@@ -1,4 +1,4 @@
-// `placement-center cluster` with fake processes: the events it reports, and how it exits when nodes misbehave.
+// `raft-node cluster` with fake processes: the events it reports, and how it exits when nodes misbehave.
 
 import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";

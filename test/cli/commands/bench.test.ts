@@ -1,4 +1,4 @@
-// `placement-center bench` against a minimal store: its load, its report and the cleanup of its keys.
+// `raft-node bench` against a minimal store: its load, its report and the cleanup of its keys.
 
 import { Code, ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
 import { expect, test, vi } from "vitest";

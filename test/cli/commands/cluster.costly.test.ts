@@ -1,4 +1,4 @@
-// `placement-center cluster` with fake processes: its text and JSON output, and the files it leaves.
+// `raft-node cluster` with fake processes: its text and JSON output, and the files it leaves.
 
 import { existsSync, readFileSync } from "node:fs";
 import { createServer } from "node:net";

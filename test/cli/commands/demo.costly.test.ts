@@ -1,4 +1,4 @@
-// The text output of `placement-center demo`, and what stops it early.
+// The text output of `raft-node demo`, and what stops it early.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";

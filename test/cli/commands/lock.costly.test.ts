@@ -1,4 +1,4 @@
-// `placement-center lock` with a fake store and a fake command: its timeouts and the order of its steps.
+// `raft-node lock` with a fake store and a fake command: its timeouts and the order of its steps.
 
 import childProcess, { ChildProcess, type SpawnOptions } from "node:child_process";
 import tty from "node:tty";

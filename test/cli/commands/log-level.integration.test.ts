@@ -1,4 +1,4 @@
-// `placement-center log-level` shows and changes the level requested of the node that runs in a folder.
+// `raft-node log-level` shows and changes the level requested of the node that runs in a folder.
 
 import { mkdirSync, readdirSync } from "node:fs";
 import { join } from "node:path";

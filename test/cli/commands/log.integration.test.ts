@@ -1,4 +1,4 @@
-// Behaviour shared by the `placement-center log` commands: they always close the log, and errors have a machine-readable reason.
+// Behaviour shared by the `raft-node log` commands: they always close the log, and errors have a machine-readable reason.
 
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";

@@ -1,4 +1,4 @@
-// Each setting of `placement-center start` reaches the matching node option, from a flag or from a file.
+// Each setting of `raft-node start` reaches the matching node option, from a flag or from a file.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";

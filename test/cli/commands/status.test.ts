@@ -1,4 +1,4 @@
-// `placement-center status` with unreachable nodes, and `--watch` with an output that closes.
+// `raft-node status` with unreachable nodes, and `--watch` with an output that closes.
 
 import { once } from "node:events";
 import { createRouterTransport } from "@connectrpc/connect";

@@ -204,7 +204,7 @@ test("token login authenticates later commands as a user of the store", async ()
   const reach = ["-e", cluster.address(1n)];
   const refused = await runInProcess("get", "a", ...reach);
   expect(refused).toMatchObject({ status: 1, lines: [] });
-  expect(refused.notes).toMatch(/placement-center token login/);
+  expect(refused.notes).toMatch(/raft-node token login/);
   writeFileSync(at("password"), "secret\n");
   writeFileSync(at("wrong"), "Secret\n");
   const login = (file: string) =>

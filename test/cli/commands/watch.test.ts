@@ -1,4 +1,4 @@
-// `placement-center watch`: its notices and its exit status.
+// `raft-node watch`: its notices and its exit status.
 
 import { once } from "node:events";
 import { createRouterTransport } from "@connectrpc/connect";

@@ -29,10 +29,10 @@ describe.each(SHELLS)("%s", (shell) => {
 /** For each shell, a command that prints its completions for these words, one per line. */
 const COMPLETION_COMMANDS: Readonly<Record<string, (words: readonly string[]) => string>> = {
   bash: (words) => {
-    const typed = ["placement-center", ...words].map((word) => `'${word}'`).join(" ");
-    return `COMP_WORDS=(${typed}); COMP_CWORD=${words.length}; _placement_center; printf '%s\\n' "\${COMPREPLY[@]}"`;
+    const typed = ["raft-node", ...words].map((word) => `'${word}'`).join(" ");
+    return `COMP_WORDS=(${typed}); COMP_CWORD=${words.length}; _raft_node; printf '%s\\n' "\${COMPREPLY[@]}"`;
   },
-  fish: (words) => `complete -C '${["placement-center", ...words].join(" ")}' | string replace -r '\\t.*' ''`,
+  fish: (words) => `complete -C '${["raft-node", ...words].join(" ")}' | string replace -r '\\t.*' ''`,
 };
 
 describe.each(Object.keys(COMPLETION_COMMANDS))("completions in %s", (shell) => {

@@ -1,5 +1,5 @@
-# placement-center completion for bash: source <(placement-center completion bash)
-_placement_center() {
+# raft-node completion for bash: source <(raft-node completion bash)
+_raft_node() {
   local current="${COMP_WORDS[COMP_CWORD]}" previous="${COMP_WORDS[COMP_CWORD-1]}" path="" at
   for ((at = 1; at < COMP_CWORD; at++)); do
     case "$path ${COMP_WORDS[at]}" in
@@ -18,4 +18,4 @@ _placement_center() {
     "member add") COMPREPLY=($(compgen -W "--id --data --role --help" -- "$current")) ;;
   esac
 }
-complete -o default -F _placement_center placement-center
+complete -o default -F _raft_node raft-node

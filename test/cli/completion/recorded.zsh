@@ -1,6 +1,6 @@
-#compdef placement-center
-# placement-center completion for zsh: source <(placement-center completion zsh)
-_placement_center() {
+#compdef raft-node
+# raft-node completion for zsh: source <(raft-node completion zsh)
+_raft_node() {
   local at_path="" word previous="${words[CURRENT-1]}"
   local -a names flags
   for word in "${(@)words[2,CURRENT-1]}"; do
@@ -22,4 +22,4 @@ _placement_center() {
   elif (( ${#names} )); then _describe command names
   else _files; fi
 }
-compdef _placement_center placement-center
+compdef _raft_node raft-node

@@ -7,7 +7,7 @@ import { commandTree } from "../../../src/cli/completion/command-tree.js";
 import { completionScript, SHELLS } from "../../../src/cli/completion/scripts.js";
 
 function smallProgram(): Command {
-  const program = new Command("placement-center").option("-q, --quiet", "say nothing");
+  const program = new Command("raft-node").option("-q, --quiet", "say nothing");
   program
     .command("member")
     .summary("change members")

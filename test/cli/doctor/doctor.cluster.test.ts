@@ -1,4 +1,4 @@
-// `placement-center doctor`: findings from nodes' responses, and from real data folders of running and stopped nodes.
+// `raft-node doctor`: findings from nodes' responses, and from real data folders of running and stopped nodes.
 
 import { writeFileSync } from "node:fs";
 import { mkdir, mkdtemp, readdir, readFile, rm } from "node:fs/promises";
@@ -139,7 +139,7 @@ describe("nodes with addresses", () => {
     const findings = checkCluster([listed(1n, "h:1", { membership }), silent(2n), listed(7n, "h:3", empty)]);
     const advice = findings.find(({ check }) => check === "quorum")?.advice;
     expect(advice).toContain("start nodes 2, 3 with the former data folders");
-    expect(advice).toContain("from node 1, run `placement-center recover FOLDER --lost 2,3,7 ");
+    expect(advice).toContain("from node 1, run `raft-node recover FOLDER --lost 2,3,7 ");
   });
 });
 
@@ -416,7 +416,7 @@ describe("advice", () => {
   });
 
   test("suggests member update for a moved node, or recover if a majority has moved", () => {
-    const update = (id: number) => expect.stringContaining(`placement-center member update ${id} new:${id}`);
+    const update = (id: number) => expect.stringContaining(`raft-node member update ${id} new:${id}`);
     const recover = expect.stringMatching(
       /old addresses; or stop nodes 1, 2, 3.* recover FOLDER --members 2=new:2,3=new:3/,
     );

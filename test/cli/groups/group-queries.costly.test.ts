@@ -94,9 +94,9 @@ test("reads all pages and requests no group twice", async () => {
   ]);
   const from = asked.flatMap(({ method, request }) => (method === "Groups" ? [request] : []));
   expect(from.slice(1)).toEqual([
-    { unhealthy: true, unwell: true, allProcesses: true },
-    { unhealthy: true, unwell: true, allProcesses: true, fromId: "2" },
-    { unhealthy: true, unwell: true, allProcesses: true, fromId: "3" },
+    { unhealthy: true, allProcesses: true },
+    { unhealthy: true, allProcesses: true, fromId: "2" },
+    { unhealthy: true, allProcesses: true, fromId: "3" },
   ]);
 });
 
@@ -400,7 +400,7 @@ test("leader balance on a single group suggests leader transfer", async () => {
   expect(await jsonOf("leader", "balance", "-e", "h:1,h:2")).toMatchObject({
     status: 1,
     said: [],
-    notes: expect.stringContaining("`placement-center leader transfer` chooses the leader"),
+    notes: expect.stringContaining("`raft-node leader transfer` chooses the leader"),
   });
 });
 

@@ -1,4 +1,4 @@
-// `placement-center doctor` and `status` on multi-group nodes: the findings derived from their reports, and how much is shown.
+// `raft-node doctor` and `status` on multi-group nodes: the findings derived from their reports, and how much is shown.
 
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
@@ -206,7 +206,7 @@ describe("doctor with many groups", () => {
       ],
     ],
     [
-      "reports no second leader if older nodes send no term",
+      "reports no second leader without a term",
       { member: (id, node) => (id === 1n && node === 1n ? { leaderId: 1n } : {}) },
       [],
     ],
@@ -240,11 +240,6 @@ describe("doctor with many groups", () => {
         "passing leader group 4: node 1 considers node 1 the leader",
         "passing peer groups 1, 2, 4: node 3 is catching up from a snapshot",
       ],
-    ],
-    [
-      "reports no lag for an older node that sends no indexes",
-      { member: (_, node) => (node === 3n ? {} : { term: 4n, commit: 5_000n, applied: 5_000n }) },
-      [],
     ],
     [
       "gives a lasting warning for a node that is waiting to be added",
@@ -541,7 +536,7 @@ describe("status with many groups", () => {
     const given = unhealthy(facts({ groups: 6, member: (id, node) => troubles[`${id} on ${node}`] ?? {} }));
     expect(hostTable(given).slice(4)).toEqual([
       "",
-      "5 groups have a leader, and 5 are unhealthy; `placement-center doctor` says what to do:",
+      "5 groups have a leader, and 5 are unhealthy; `raft-node doctor` says what to do:",
       "group  on node  state",
       "1, 2   1        failed: groups/1/state: torn",
       "       2        opening",

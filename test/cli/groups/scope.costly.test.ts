@@ -25,7 +25,7 @@ interface Cluster {
   readonly silent?: readonly bigint[];
   /** The code with which the first queries for the processes fail, and how many do. */
   readonly failure?: readonly [Code, number];
-  /** What the nodes say about themselves. Default: nothing, like older versions. */
+  /** What the nodes say about themselves. Default: nothing. */
   readonly manyGroups?: boolean;
 }
 

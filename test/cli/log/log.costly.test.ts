@@ -1,4 +1,4 @@
-// `placement-center log dump|verify|stats` on real logs: of a stopped node, in use, and damaged. Key-value commands and
+// `raft-node log dump|verify|stats` on real logs: of a stopped node, in use, and damaged. Key-value commands and
 // membership changes are decoded.
 
 import { readFileSync, writeFileSync } from "node:fs";

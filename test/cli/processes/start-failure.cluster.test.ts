@@ -67,7 +67,7 @@ test("a node that has lost its data explains how to replace it", () => {
   expect(described.message).toMatch(
     /^the node has failed permanently: node 2 has lost data .*its folder was replaced/,
   );
-  expect(described.message).toMatch(/placement-center member replace 2 --with NEW-ID=HOST:PORT`$/);
+  expect(described.message).toMatch(/raft-node member replace 2 --with NEW-ID=HOST:PORT`$/);
   expect(described).toMatchObject({ exitStatus: ExitStatus.failed, reason: "memoryLost" });
   expect(describeFatalFailure(new Error("no disk"))).toMatchObject({
     exitStatus: ExitStatus.failed,

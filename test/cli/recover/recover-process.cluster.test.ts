@@ -1,4 +1,4 @@
-// `placement-center recover` on the folders of multi-group processes, which are then restarted.
+// `raft-node recover` on the folders of multi-group processes, which are then restarted.
 
 import { once } from "node:events";
 import { cpSync, writeFileSync } from "node:fs";

@@ -58,14 +58,10 @@ test("every caller of a query gets the code, message and details of its rejectio
     expect([thrown.code, queries.count.isRejection(thrown)]).toEqual(["unavailable", false]);
   }
   const client = createClient(DatabaseService, transportTo({ address }, "gRPC"));
-  // A client of 0.6.0 sets `asText` alone.
   for (const asText of [false, true]) {
     const argument = { case: "inputText", value: '"tea"' } as const;
     const error = await failureOf(client.query({ name: "count", argument, asText }), ConnectError);
-    expect([error.code, errorDetail(error)?.reason]).toEqual([
-      Code.NotFound,
-      asText ? "handlerFailed" : undefined,
-    ]);
+    expect([error.code, errorDetail(error)?.reason]).toEqual([Code.NotFound, undefined]);
     expect(rejectionOf(error)).toMatchObject({ code: "notFound", details: { item: "tea", max: "7" } });
   }
   expect(logError).not.toHaveBeenCalled();

@@ -270,7 +270,7 @@ describe("an opening", () => {
     await run(view.sync());
     serving = 0;
     await cluster.restart(3);
-    const absent = { code: Code.Unimplemented, message: expect.stringContaining("0.8.0") };
+    const absent = { code: Code.Unimplemented, message: expect.stringContaining("option expose") };
     await expect(run(next())).rejects.toMatchObject(absent);
     await expect(open()).rejects.toMatchObject(absent);
   });

@@ -99,7 +99,7 @@ async function heapMib(node: TestProcess): Promise<number> {
 async function placementsOn(address: string): Promise<Map<string, number>> {
   const client = createClient(PlacementService, connect(address));
   const stored = new Map<string, number>();
-  for await (const { placements, cursor } of resumeStream(client.watch, {}, ({ cursor }) => ({ cursor }))) {
+  for await (const { placements, cursor } of resumeStream(client.watch, {}, () => ({}))) {
     for (const placement of placements) stored.set(nameOf(placement), placement.brokerId);
     if (cursor === undefined) break;
   }

@@ -17,7 +17,7 @@ const FAKE_LOOKUPS = pathToFileURL(join(PROJECT_ROOT, "test/programs/jepsen/gues
 /** Where the programs of the images are in this repository. */
 const PROGRAMS: Readonly<Record<string, readonly string[]>> = {
   node: [],
-  "placement-center": ["dist/cli/main.js"],
+  "raft-node": ["dist/cli/main.js"],
   "seats.mjs": ["examples/seats.mjs"],
   "/opt/placement-center/healthcheck.mjs": ["deploy/docker/healthcheck.mjs"],
 };

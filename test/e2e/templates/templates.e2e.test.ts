@@ -37,7 +37,7 @@ async function store(): Promise<Service> {
   await runInProcess("token", "new", "--name", "me", "--role", "admin", ...files);
   const run = async (at: LocalContainer, ...args: string[]): Promise<string> => {
     const { status, stdout, stderr } = await at.exec(
-      "placement-center",
+      "raft-node",
       ...args,
       "--token-file",
       token,

@@ -1,11 +1,9 @@
 // Retries with an idempotency key: by other releases, after failures, and of handlers that send several commands.
 
-import { createHash } from "node:crypto";
 import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { retry } from "../../../examples/retry.js";
-import { defineMachine } from "../../../src/machine/index.js";
 import { encodeCommand } from "../../../src/machine/ledger/entry-format.js";
 import { fingerprintOfInput } from "../../../src/machine/ledger/fingerprint.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
@@ -202,40 +200,6 @@ test("a retry matches a key for which an earlier version has hashed the parsed i
     ),
   );
   expect(await commands.pay({ b: 2, a: 1 }, KEY)).toBe(1);
-});
-
-test.each([
-  ["the earlier version has completed it", 3, 4],
-  ["the earlier version has stopped after the repetition", 3, 2],
-  ["the earlier version retries it", 2, 0],
-])("a handler that repeats a command pays each item once if %s", async (_, format, paidBefore) => {
-  const machine = defineMachine({
-    initial: { paid: "" },
-    commands: { pay: { input: z.string(), apply: (state, name) => (state.paid += name) } },
-  });
-  const { commands, stateMachine } = await standalone(machine, { format });
-  const names = [..."aaba"];
-  const hash = createHash("sha256").update("batch").digest("base64url");
-  const runEarlierVersion = async (count: number): Promise<void> => {
-    for (const [at, name] of names.slice(0, count).entries())
-      await commands.pay(name, { idempotencyKey: at === 0 ? "batch" : `${hash}#${at + 1}` });
-  };
-  await runEarlierVersion(paidBefore);
-  const options = optionsOfRun();
-  for (const name of names) await commands.pay(name, options);
-  await runEarlierVersion(names.length);
-  expect(stateMachine.state.paid).toBe("aaba");
-});
-
-test("a handler repeats no command of an earlier version whose input it cannot recognise", async () => {
-  const { commands, queries } = await standalone(paymentsOf(listInMemory));
-  const hash = createHash("sha256").update("batch").digest("base64url");
-  // That version has hashed the input together with its random default.
-  for (const idempotencyKey of ["batch", `${hash}#2`, `${hash}#3`])
-    await commands.pay({ euros: 5, id: serial++ }, { idempotencyKey });
-  const options = optionsOfRun();
-  await Promise.allSettled([1, 2, 3].map(() => commands.pay({ euros: 5 }, options)));
-  expect(await queries.items()).toHaveLength(3);
 });
 
 describe("the retry loop of the manual", () => {

@@ -127,7 +127,7 @@ async function runCommand({ main }: Target, args: readonly string[]): Promise<bo
   const hasStackTrace = /^\s+at .+:\d+:\d+\)?$/m.test(stderr);
   if (status !== null && !hasStackTrace) return status === 0;
   throw new TargetFailed(
-    `placement-center ${args.join(" ")} crashed with ${running.exit}: ${stderr.slice(-20_000)}`,
+    `raft-node ${args.join(" ")} crashed with ${running.exit}: ${stderr.slice(-20_000)}`,
   );
 }
 

@@ -1,5 +1,5 @@
 // Takes backups continuously while the cluster runs, and restores one into a new cluster when the old one is lost. Uses the code
-// of `placement-center snapshot`, without real files.
+// of `raft-node snapshot`, without real files.
 
 import { type RestoredMember, withRestoredLog } from "../../../src/admin/backup/file/restore-backup.js";
 import { storeFormat } from "../../../src/admin/backup/store-format.js";

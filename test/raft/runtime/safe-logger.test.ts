@@ -54,7 +54,7 @@ test("an error whose class was renamed is logged under both names", () => {
   logger.error({ error: new DataLossDetected(2n, "its log is shorter than it was") }, "message");
   const [line = ""] = lines;
   expect(JSON.parse(line.slice("error message ".length))).toMatchObject({
-    error: { type: "DataLossDetected", name: "MemoryLost" },
+    error: { type: "DataLossDetected", name: "DataLossDetected" },
   });
 });
 

@@ -80,7 +80,6 @@ describe("metrics", () => {
     expect(two.transport.metrics()).toMatchObject({
       received: [],
       rejectedRequests: { PermissionDenied: 2 },
-      refusedAtTheDoor: { PermissionDenied: 2 },
     });
   });
 

@@ -61,17 +61,6 @@ const ping = (session: ClientHttp2Session): Promise<boolean> =>
     else session.ping((error) => resolve(error === null));
   });
 
-test("limits also accept their old names", () => {
-  const byOldNames = { newcomerMs: 1, maxNewcomers: 2, maxArrivingBytes: 3, maxUnreadBytes: 4 };
-  expect(transportLimits(byOldNames)).toMatchObject({
-    handshakeTimeoutMs: 1,
-    maxPendingHandshakes: 2,
-    maxRequestBufferBytes: 3,
-    maxResponseBufferBytes: 4,
-  });
-  expect(transportLimits({ newcomerMs: 1, handshakeTimeoutMs: 5 }).handshakeTimeoutMs).toBe(5);
-});
-
 test("refused connections are logged at most once per interval", () => {
   vi.useFakeTimers({ toFake: ["performance"] });
   onTestFinished(async () => void vi.useRealTimers());

@@ -323,7 +323,7 @@ test("a silent voter that is not listed stays a member, and is reported until it
   const { id } = dropped.replica.node;
   const scrape = async () => (await fetch(`http://127.0.0.1:${httpAddress?.port}/metrics`)).text();
   for (const pod of [first, second])
-    await expect.poll(() => pod.warnings.join()).toContain(`\`placement-center member remove ${id}\``);
+    await expect.poll(() => pod.warnings.join()).toContain(`\`raft-node member remove ${id}\``);
   expect(await scrape()).toContain(`unlisted_voter_silent{voter="${id}",address="${dropped.address}"} 1`);
   expect(first.replica.node.membership.voters).toContain(id);
 

@@ -72,7 +72,6 @@ test("group delete says whether a call that has failed may have deleted the grou
   const deletion = vi.spyOn(GroupDeletions.prototype, "delete");
   onTestFinished(() => deletion.mockRestore());
   for (const [code, status, says] of [
-    [Code.Unimplemented, 1, /node 1 runs an older version/],
     [Code.PermissionDenied, 1, /no deletion$/],
     [Code.Internal, 5, /no deletion; the group may be deleted/],
   ] as const) {

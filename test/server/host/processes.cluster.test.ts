@@ -63,12 +63,9 @@ test("a process reports other processes' failed groups and which ones do not res
   two.host.group(3)?.node.fail(new Error("poisoned"));
   await expect.poll(() => two.host.groups()[2]?.state).toBe("failed");
   const operators = createClient(RaftHostService, transportTo(one.at));
-  // The option's former name works too.
-  for (const unhealthy of [{ unhealthy: true }, { unwell: true }]) {
-    await expect
-      .poll(async () => (await operators.groups({ allProcesses: true, ...unhealthy })).groups)
-      .toMatchObject([{ id: 3n, processId: 2n }]);
-  }
+  await expect
+    .poll(async () => (await operators.groups({ allProcesses: true, unhealthy: true })).groups)
+    .toMatchObject([{ id: 3n, processId: 2n }]);
   const rest = await operators.groups({ allProcesses: true, fromId: 2n });
   expect(rest.groups).toMatchObject([{ id: 2n }, { id: 3n, problem: "poisoned" }]);
   expect(rest.silentProcesses).toEqual([]);

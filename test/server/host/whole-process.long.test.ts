@@ -57,7 +57,7 @@ test("replaces a lost process in all its groups, resuming a partial replacement"
   await third.host.close();
   const fresh = await startAt({ id: 4n, address: spare });
   const replace = ["member", "replace", "3", "--with", `4=${spare}`];
-  expect((await run("doctor")).says).toContain("placement-center member replace 3 --with");
+  expect((await run("doctor")).says).toContain("raft-node member replace 3 --with");
   await expect
     .poll(async () => (await run(...replace, "--dry-run")).says)
     .toMatch(
@@ -77,7 +77,7 @@ test("doctor detects a moved process, and member update fixes all its groups", a
   const { third, spare, run, repeat } = await cluster();
   await third.host.close();
   const moved = await startAt({ id: 3n, address: spare }, third.dataDir);
-  const advice = `placement-center member update 3 ${spare}`;
+  const advice = `raft-node member update 3 ${spare}`;
   await expect.poll(async () => (await run("doctor")).says).toContain(advice);
   await repeat("member", "update", "3", spare, "--group", "1");
   await expect
@@ -162,7 +162,7 @@ test("doctor reports an interrupted operation, and a rerun completes it", async 
   interruption.abort(new Error("interrupted"));
   await interrupted;
   const { says } = await run("doctor");
-  expect(says).toMatch(/stopped after 0 of 3 groups[^→]+→ resume it: `placement-center member drain 3/);
+  expect(says).toMatch(/stopped after 0 of 3 groups[^→]+→ resume it: `raft-node member drain 3/);
   expect(says).toContain("node 4 was added, but has received no data");
 
   open();

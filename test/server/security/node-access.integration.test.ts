@@ -152,37 +152,28 @@ const WARNINGS = {
   isForeign: /^the peer token of this node is not among its own/,
 };
 
-// Programs written for earlier versions use the former names.
-test.each(["current", "former"])(
-  "a store can customise a rejection through the %s hook names",
-  async (names) => {
-    const own = new ConnectError("the store's custom message");
-    let isFiltered = false;
-    const translateError = () => own;
-    const filterRequest = () => isFiltered;
-    const rules: StoreRules = {
-      keyUses: () => undefined,
-      ...(names === "current"
-        ? { translateError, filterRequest }
-        : { wording: translateError, withhold: filterRequest }),
-    };
-    const access = await load({ access: { tokensFile, peerTokenFile }, rules: () => rules });
-    onTestFinished(() => access.close());
-    const method = KvService.method.get;
-    const connection = {
-      remoteAddress: "10.0.0.9",
-      isCertified: false,
-      isEncrypted: true,
-      certificateNames: [],
-    };
-    const authorization = `Bearer ${limited.token}`;
-    const admission = await access.guard({ method, connection, authorization, host: undefined });
-    const request = () => admission?.authorizeRequest?.(create(method.input));
-    expect(request).toThrow(own.message);
-    isFiltered = true;
-    expect(request).not.toThrow();
-  },
-);
+test("a store can customise a rejection", async () => {
+  const own = new ConnectError("the store's custom message");
+  let isFiltered = false;
+  const translateError = () => own;
+  const filterRequest = () => isFiltered;
+  const rules: StoreRules = { keyUses: () => undefined, translateError, filterRequest };
+  const access = await load({ access: { tokensFile, peerTokenFile }, rules: () => rules });
+  onTestFinished(() => access.close());
+  const method = KvService.method.get;
+  const connection = {
+    remoteAddress: "10.0.0.9",
+    isCertified: false,
+    isEncrypted: true,
+    certificateNames: [],
+  };
+  const authorization = `Bearer ${limited.token}`;
+  const admission = await access.guard({ method, connection, authorization, host: undefined });
+  const request = () => admission?.authorizeRequest?.(create(method.input));
+  expect(request).toThrow(own.message);
+  isFiltered = true;
+  expect(request).not.toThrow();
+});
 
 test("a node starts only with sound access options, and admits strangers only by opt-in", async () => {
   let started = 0;

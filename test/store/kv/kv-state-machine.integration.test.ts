@@ -7,7 +7,6 @@ import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { TxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { DeleteRangeRequestSchema } from "../../../src/gen/service_pb.js";
 import { encodeDeleteRange } from "../../../src/store/kv/commands/kv-command.js";
 import { bodyForNewStore } from "../../../src/store/kv/disk/kv-snapshot-format.js";
@@ -330,16 +329,10 @@ describe("damaged files", () => {
   });
 });
 
-test("an embedder reads records and read-only transactions synchronously", async () => {
+test("an embedder reads records synchronously", async () => {
   const machine = await KvStateMachine.open({ dir: temporaryFolder() });
   const writes = ["b/2", "a", "b/1"].map((key, at) => setCommand(BigInt(at + 3), key, "v"));
   await applyAll(machine, [allowCommand(2n), ...writes]);
-  const read = (revision: bigint): unknown => {
-    const request = { case: "requestRange", value: { key: Buffer.from("a"), revision } } as const;
-    return machine.readTxn(create(TxnRequestSchema, { success: [{ request }] }));
-  };
   expect([...machine.records(prefixSpan("b/"))].map(({ key }) => key)).toEqual(["b/1", "b/2"]);
-  expect(read(0n)).toMatchObject({ succeeded: true, responses: [{ response: { value: { count: 1n } } }] });
-  expect(read(100n)).toMatch(/future revision/);
   await machine.close();
 });

@@ -81,9 +81,7 @@ export class BatchWriter {
     if (response.uniqueIndex !== "")
       return `the row ${key} is refused, because ${shownViolation(this.table, response)}: correct one of them`;
     const advice =
-      this.mode.ifAbsent === true
-        ? "the leader cannot skip it, because it runs raft-node 0.7.0 or earlier. Upgrade the leader, or remove this row from the file"
-        : "pass --if-absent to keep the existing rows, or --replace to overwrite them, even if they are newer";
+      "pass --if-absent to keep the existing rows, or --replace to overwrite them, even if they are newer";
     return `the key ${key} already has another value, in the table or earlier in the file: ${advice}`;
   }
 

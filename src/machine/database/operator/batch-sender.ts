@@ -46,7 +46,7 @@ export class BatchSender {
     this.#sender ??= this.createSender(this.#attempt);
     // The prefix keeps the key apart from the application's idempotency keys, which are in the same ledger.
     const idempotencyKey = key === "" ? undefined : `${OPERATOR_COMMAND} ${key}`;
-    // A retry must match on a leader of 0.7.0, which does not know `ifAbsent`.
+    // Stored fingerprints do not cover `ifAbsent`, and a retry must match them.
     const fingerprint =
       idempotencyKey &&
       fingerprintOfBytes(OPERATOR_COMMAND, JSON.stringify({ ...batch, ifAbsent: undefined }));

@@ -42,7 +42,7 @@ interface Round {
   readonly invited: readonly NodeId[];
   readonly responded: Set<NodeId>;
   readonly digests: Map<NodeId, StateDigest>;
-  /** Members of older versions never respond. The wait for them begins when this node has its own digest. */
+  /** Foreign members, and those that do not compare, never respond. The wait for them begins when this node has its own digest. */
   closesAtMs: number;
 }
 

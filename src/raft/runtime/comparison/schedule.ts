@@ -57,7 +57,7 @@ export class Schedule {
 
   requested(): void {
     const { clock, electionTimeoutMs } = this.parts;
-    // A leader of an older version never responds.
+    // A foreign leader, or one that does not compare, never responds.
     this.#retryMs = Math.min(Math.max(2 * this.#retryMs, electionTimeoutMs), MAX_RETRY_MS);
     this.#requestNotBeforeMs = clock.nowMs() + this.#retryMs;
   }

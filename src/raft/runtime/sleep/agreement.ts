@@ -7,7 +7,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
 import type { RaftNodeOptions } from "../options.js";
 import type { PeerLiveness } from "../ports.js";
-import { encodeSleepRequest, READY, readAsleep, says, worksAsleep } from "../signals.js";
+import { encodeSleepRequest, READY, readAsleep, says } from "../signals.js";
 
 /**
  * How many election timeouts an idle leader keeps contacting a learner that has not responded. A process that shares no group
@@ -39,8 +39,8 @@ export class Agreement {
   /** The members that have not responded to the last heartbeat that no tick has caused. */
   #awaited: readonly NodeId[] = [];
   #round: Round | undefined;
-  /** Members whose last response said that they are ready to sleep, and whether they work while asleep. */
-  readonly #ready = new Map<NodeId, boolean>();
+  /** Members whose last response said that they are ready to sleep. */
+  readonly #ready = new Set<NodeId>();
 
   /** @param isExcused whether the group may sleep without this member, although its process is alive */
   constructor(
@@ -110,7 +110,7 @@ export class Agreement {
       this.#ready.delete(from);
       return false;
     }
-    this.#ready.set(from, worksAsleep(message));
+    this.#ready.add(from);
     if (round !== undefined && round === this.#round?.number) this.#round.asleep.add(from);
     return true;
   }
@@ -128,12 +128,6 @@ export class Agreement {
   get lacksMember(): boolean {
     const { id: self, node, liveness } = this.parts;
     return node.raft.tracker.ids().some((id) => id !== self && liveness.isAlive(id) && !this.isAsleep(id));
-  }
-
-  /** Whether the sleeping members take entries and confirm reads without waking. */
-  get worksAsleep(): boolean {
-    for (const id of this.#round?.asleep ?? []) if (this.#ready.get(id) !== true) return false;
-    return true;
   }
 
   /** Whether the sleeping members have the whole log. */
@@ -156,8 +150,8 @@ export class Agreement {
   #requiredQuietTicks(): number {
     const { settings } = this.parts.node.raft;
     if (this.#hasSilentLearner()) return settings.electionTick * SILENT_LEARNER_TIMEOUTS;
-    // If the next write would wake the group again, sleeping only pays after a pause.
-    return this.#alivePeers().every((id) => this.#ready.get(id)) ? 1 : settings.electionTick;
+    // A member that has not said that it is ready is still in use, so sleeping only pays after a pause.
+    return this.#alivePeers().every((id) => this.#ready.has(id)) ? 1 : settings.electionTick;
   }
 
   #hasLog(id: NodeId): boolean {

@@ -17,7 +17,7 @@ export async function restoreBody(
   index: LogIndex,
   body: SnapshotReader,
 ): Promise<void> {
-  const { reuseRestoreBuffer = machine.restoreKeepsNoChunks } = machine;
+  const { reuseRestoreBuffer } = machine;
   const position = { offset: 0 };
   await machine.restore(index, chunksOf(body, reuseRestoreBuffer === true, position));
   if (position.offset >= body.sizeBytes) return;

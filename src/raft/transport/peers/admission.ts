@@ -97,7 +97,7 @@ export function rejectedIdentity(problem: string, identityHeader: string): Conne
   return new ConnectError(problem, Code.PermissionDenied, undefined, [detail]);
 }
 
-/** Returns the identity header of a peer that has responded with `rejectedIdentity`. Versions up to 0.4.0 send none. */
+/** Returns the identity header of a peer that has responded with `rejectedIdentity`. */
 export function identityOfRejecter(error: unknown): string | undefined {
   return error instanceof ConnectError ? error.findDetails(NodeIdentitySchema)[0]?.folders : undefined;
 }

@@ -14,7 +14,7 @@ export interface PageToken {
   readonly storeId?: bigint | undefined;
 }
 
-/** The first byte of a token. Nodes of earlier versions know only the format without a store id. */
+/** The first byte of a token. A store below format 5 has no id for it. */
 const WITHOUT_STORE_ID = 1;
 const WITH_STORE_ID = 2;
 

@@ -111,7 +111,7 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
       {mayWrite && !isEditable && (
         <p class="hint">
           This value cannot be edited here, because {whyNotEditable(found.value)}. Download it, and write it
-          with <code>placement-center put</code>.
+          with <code>raft-node put</code>.
         </p>
       )}
       <ValueView key={name} value={found.value} />

@@ -216,10 +216,6 @@ test("a node that has handed over is not a transfer target until it leads again"
     await group.clock.advance(2 * TICK_MS);
   }
   expect(eligible(), "eligible targets").toEqual([leader.id]);
-  expect(
-    [near.id, leader.id].map((id) => far.node.hasRoom(id)),
-    "the deprecated name",
-  ).toEqual([false, true]);
   await group.stop();
 });
 

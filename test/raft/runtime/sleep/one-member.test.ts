@@ -317,7 +317,7 @@ describe("a leader", () => {
   const roundOf = (member: Member) =>
     readSleepRequest(newMessage(MsgHeartbeat, 2n, { context: member.says(MsgHeartbeat) }))?.round;
 
-  test("asks older members to sleep after an election timeout, and sleeps last", () => {
+  test("asks members that are not ready to sleep after an election timeout, and sleeps last", () => {
     const member = leader();
     member.tick(ELECTION_TICKS - 1);
     expect(roundOf(member)).toBeUndefined();

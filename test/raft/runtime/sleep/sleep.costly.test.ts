@@ -71,25 +71,6 @@ test("a sleeping group serves writes and reads without a tick", async () => {
   await group.stop();
 });
 
-test("a write wakes a group with an older member for an election timeout", async () => {
-  const { group, leader, follower } = await sleepingGroup();
-  const inbox = group.network.inboxOf(leader.id);
-  const step = inbox.step.bind(inbox);
-  const asOlder = (message: Message): Message =>
-    message.from === follower.id && message.msgType === MessageType.MsgHeartbeatResponse
-      ? { ...message, index: 0n }
-      : message;
-  inbox.step = (messages) => step(messages.map(asOlder));
-  leader.node.wake();
-  await group.clock.advance(QUIET_MS);
-  await group.propose(leader.id, "x");
-  await group.clock.advance(ELECTION_MS - TICK_MS);
-  expect(group.stations.some(isAsleep)).toBe(false);
-  await group.clock.advance(QUIET_MS);
-  expect(group.stations.every(isAsleep)).toBe(true);
-  await group.stop();
-});
-
 test.each<[string, (message: Message) => boolean]>([
   ["entries", ({ entries }) => entries.length > 0],
   ["acknowledgements", ({ msgType }) => msgType === MessageType.MsgAppendResponse],

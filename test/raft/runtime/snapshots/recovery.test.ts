@@ -255,7 +255,7 @@ test.each([
   await group.settled(leader.node.takeSnapshot());
   const stopped = [leader, follower, other].map(({ id }) => group.crash(id));
   group.network.heal();
-  // Change only the logs, as `placement-center recover` does.
+  // Change only the logs, as `raft-node recover` does.
   const survivors = stopped.filter(({ id }) => !isOneLost || id !== other.id);
   const membership = bootstrapMembership(survivors.map(({ id }) => id));
   for (const member of membership.addresses) member.address = `node-${member.id}:${port}`;

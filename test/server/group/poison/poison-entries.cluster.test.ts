@@ -160,9 +160,7 @@ test("all replicas skip an entry for good, but only when every member takes part
   expect(JSON.stringify(first.host.group(GROUP)?.node.impairment)).toContain(`"index":"${index}"`);
   await first.write("x", OTHER_GROUP);
   expect((await runInProcess("doctor", "--endpoints", first.at.address)).lines.join("\n")).toMatch(
-    new RegExp(
-      `waits in front of it\\s+→ .*disk space.*placement-center skip-entry ${index} --group ${GROUP}`,
-    ),
+    new RegExp(`waits in front of it\\s+→ .*disk space.*raft-node skip-entry ${index} --group ${GROUP}`),
   );
 
   expect((await skip(first, `${BigInt(index) + 100n}`)).notes).toContain(

@@ -15,12 +15,11 @@ import {
   createGrpcTransport,
   createGrpcWebTransport,
 } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { ChangesCompacted, clusterTransport } from "../../../../src/client.js";
 import { DatabaseService } from "../../../../src/gen/service_pb.js";
 import { defineDatabase, defineDurableMachine, table } from "../../../../src/index.js";
-import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
 import { createToken, tokenLines } from "../../../../src/server/services/access/access-tokens.js";
 import { databaseRoutes } from "../../../../src/server/services/exposed/database-service.js";
@@ -291,17 +290,9 @@ test.each([
   [{ changes: { tables: ["stock"], rowsOnly: "yes" } }, "rowsOnly must be true or false"],
   [{ commands: ["add"], changes: ["stock"] }, "rowsOnly must be true or false"],
   [{ commands: ["add"], changes: { tables: ["stock"] } }, "rowsOnly must be true or false"],
+  [true, "expose must be an object"],
+  [["add"], "expose must be an object"],
   [{ authorize: true }, "expose.authorize must be a function"],
 ])("a node does not start with a wrong list (%#)", async (expose, message) => {
   await expect(startShop(Object({ expose }))).rejects.toThrow(message);
 });
-
-test.each([[true], [8080], [["add"]]])(
-  "a node whose expose is %j starts, warns, and serves nothing",
-  async (expose) => {
-    const warn = vi.fn();
-    const { db } = await startShop(Object({ expose, logger: { ...SILENT, warn } }));
-    expect(warn).toHaveBeenCalledWith(expect.anything(), expect.stringContaining("expose is ignored"));
-    await expect(db.commands.add(TEA)).rejects.toMatchObject({ code: Code.Unimplemented });
-  },
-);

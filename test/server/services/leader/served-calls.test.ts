@@ -111,8 +111,6 @@ test.each([
 test.each([
   ["no option", {}, true],
   ["withoutSignal", { withoutSignal: true }, false],
-  ["the deprecated lean", { lean: true }, false],
-  ["withoutSignal overriding lean", { lean: true, withoutSignal: false }, true],
 ])("a forwarded call uses its context's signal unless it opts out: %s", async (_, option, expected) => {
   const ending = { hasEnded: false, onEnd: () => () => {} };
   const context = Object.assign(contextOf(), { ending, hasRequestHeader: () => false });
