@@ -1,6 +1,6 @@
 // `npm run test:release` checks that whoever uses the last release can upgrade. It builds that release from git history in a
 // temporary folder, and runs the rolling upgrades against it. Meanwhile it puts the current build into a second copy of the release,
-// and checks the release's own examples and manual, unmodified.
+// applies the changelog's steps to the release's own examples and manual, and checks those.
 
 import { spawn, spawnSync } from "node:child_process";
 import {
@@ -20,16 +20,20 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { useTemporaryHome } from "./temporary-home.mjs";
 import { REPORT_FLAGS } from "./test-report.mjs";
+import { applyUpgradeSteps } from "./upgrade-steps.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "4e814b30ef88ae415f93efac02886e26ef58b3b4";
+const LAST_RELEASE = "219efb200ced9445bb6235de0257d2a5dff66895";
+/** An earlier release, whose cluster upgrades only by a stop of all nodes. */
+const EARLIER_RELEASE = "4e814b30ef88ae415f93efac02886e26ef58b3b4";
 
-/** The tests of that commit that run its examples and the snippets of its manual. */
+/** The tests of the last release that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
   "test/client/database/tenants.cluster",
   "test/client/database/worker-setup.e2e",
   "test/e2e/embedding.e2e",
   "test/e2e/getting-started.e2e",
+  "test/e2e/own-state-machine.e2e",
   "test/e2e/package.e2e",
   "test/e2e/placement-example/service.e2e",
   "test/e2e/testing-as-a-user.search",
@@ -54,8 +58,7 @@ const OTHER_TITLES = [
   "simulation finds",
   "when installed by",
   "10,000 remote commands",
-  // The release's example lacks `peerNames`, which the changelog asks for, and its script gives the nodes the real home folder.
-  "with certificates and tokens serves only",
+  // Its script gives the nodes the real home folder.
   "npm run example checks",
   // These suites of while-held run no example, and use internal classes of the release.
   "^(a run that has not been aborted|after a lapse|a stop|the call) ",
@@ -83,12 +86,18 @@ export async function checkLastRelease() {
   await ensureBuilt();
   const scratch = realpathSync(mkdtempSync(join(tmpdir(), "raft-node-last-release-")));
   try {
-    const [release, upgraded] = [join(scratch, "release"), join(scratch, "upgraded")];
-    const prepare = async () => (await extract(release)) && (await extract(upgraded)) && build(release);
+    const [release, upgraded, earlier] = ["release", "upgraded", "earlier"].map((name) =>
+      join(scratch, name),
+    );
+    const prepare = async () =>
+      (await extract(LAST_RELEASE, upgraded)) &&
+      (await build(LAST_RELEASE, release)) &&
+      build(EARLIER_RELEASE, earlier);
     if (!(await step("build it", prepare))) return false;
     installCurrentPackage(upgraded);
+    applyUpgradeSteps(upgraded);
     // The upgrades mostly wait for one node after another, so the other steps run beside them.
-    const upgrades = step("rolling upgrades", () => upgradesWork(release));
+    const upgrades = step("rolling upgrades", () => upgradesWork(release, earlier));
     const results = [
       await step("types of its examples", () => run(process.execPath, [COMPILER], upgraded)),
       await step("types of its snippets", () => snippetsCompile(upgraded)),
@@ -109,17 +118,20 @@ async function step(title, check) {
   return passed;
 }
 
-async function extract(folder) {
+async function extract(commit, folder) {
   const archive = `${folder}.tar`;
   mkdirSync(folder);
   return (
-    (await run("git", ["archive", "--output", archive, LAST_RELEASE], root)) &&
-    run("tar", ["-xf", archive], folder)
+    (await run("git", ["archive", "--output", archive, commit], root)) && run("tar", ["-xf", archive], folder)
   );
 }
 
-async function build(release) {
-  return (await installDependencies(release)) && run(process.execPath, ["scripts/ensure-built.mjs"], release);
+async function build(commit, folder) {
+  return (
+    (await extract(commit, folder)) &&
+    (await installDependencies(folder)) &&
+    run(process.execPath, ["scripts/ensure-built.mjs"], folder)
+  );
 }
 
 /** The release runs with its own versions of the dependencies. If this checkout has them all, no registry is needed. */
@@ -135,13 +147,14 @@ function linkDependencies(release) {
   symlinkSync(join(root, "node_modules"), join(release, "node_modules"));
 }
 
-function upgradesWork(release) {
+function upgradesWork(release, earlier) {
   return run(
     process.execPath,
     [VITEST, "run", "test/e2e/upgrade", "database/tenants", ...REPORT_FLAGS],
     root,
     {
       OLDER_CHECKOUT: release,
+      EARLIER_CHECKOUT: earlier,
     },
   );
 }
@@ -157,10 +170,10 @@ function installCurrentPackage(release) {
   const alreadyBuilt = `export const isFresh = () => true;
 export const ensureBuilt = async () => ({ built: false, message: "dist/ is up to date" });`;
   writeFileSync(join(release, "scripts/ensure-built.mjs"), alreadyBuilt);
-  // Without paths, `raft-node` resolves through the `exports` of package.json.
+  // Without its paths, `raft-node` resolves through the `exports` of package.json.
   const { compilerOptions } = readJson(release, "tsconfig.json");
   writeJson(release, "tsconfig.json", {
-    compilerOptions: { ...compilerOptions, paths: {} },
+    compilerOptions: { ...compilerOptions, paths: { lmdb: compilerOptions.paths.lmdb } },
     include: ["examples"],
   });
 }

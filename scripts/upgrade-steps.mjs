@@ -1,0 +1,27 @@
+// The steps of the changelog's "What to do" that the examples and snippets of the last release need. `npm run test:release` applies
+// these and nothing else, so any other break fails that check.
+
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+
+/** Each step replaces every `find` in its `paths`. */
+const STEPS = [
+  {
+    step: "use WritableTable for DatabaseTable",
+    paths: ["docs/guide.md"],
+    find: /\bDatabaseTable</g,
+    replace: "WritableTable<",
+  },
+];
+
+/** @throws if a step changes nothing in one of its files, because it is then outdated */
+export function applyUpgradeSteps(folder) {
+  for (const { step, paths, find, replace } of STEPS) {
+    for (const path of paths) {
+      const text = readFileSync(join(folder, path), "utf8");
+      const changed = text.replaceAll(find, replace);
+      if (changed === text) throw new Error(`${path} does not need the step "${step}": remove it there`);
+      writeFileSync(join(folder, path), changed);
+    }
+  }
+}
