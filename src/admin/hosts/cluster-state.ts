@@ -12,6 +12,8 @@ import {
   RecipientSchema,
 } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { NO_BOOTSTRAP_ID } from "../../raft/runtime/bootstrap/bootstrap-id.js";
+import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
 import { firstEntry } from "../../server/host/directory/directory.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import type { IdentifiedNode } from "../diagnosis/clusters.js";
@@ -120,6 +122,14 @@ export function leftGroup0({ id, members, reports }: ClusterGroup): NodeId[] {
  */
 export function leftoversOf(group: ClusterGroup): NodeId[] {
   return group.id === 0n ? [] : obsoleteReplicasOf(group);
+}
+
+/** Returns the processes that run another group with this id, as after two splits that chose the same one. */
+export function separateReplicasOf({ reports: [leader, ...others] }: ClusterGroup): NodeId[] {
+  return others
+    .filter((report) => isRunning(report) && report.commit > BOOTSTRAP_INDEX)
+    .filter(({ bootstrapId }) => bootstrapId !== NO_BOOTSTRAP_ID && bootstrapId !== leader?.bootstrapId)
+    .map(({ processId }) => processId);
 }
 
 /** Returns the groups of which a process holds data that may still be needed, or undefined if it does not respond. */

@@ -13,6 +13,7 @@ import {
   isEmpty,
   leftGroup0,
   leftoversOf,
+  separateReplicasOf,
   silentProcesses,
 } from "./cluster-state.js";
 import {
@@ -93,7 +94,11 @@ export function planOperation(operation: Operation, state: ClusterState): TaskPl
   const changes = layouts.flatMap((layout) => {
     const own = steps.get(layout.id) ?? [];
     problems.push(...own.filter((step) => "problem" in step));
-    return taskOf(operation, layout, [...layout.resumed, ...own.filter((step) => "from" in step)]) ?? [];
+    const groupMoves = [...layout.resumed, ...own.filter((step) => "from" in step)];
+    const clash = clashOf(operation, layout, groupMoves);
+    if (clash === undefined) return taskOf(operation, layout, groupMoves) ?? [];
+    problems.push(clash);
+    return [];
   });
   if (operation.type === "init") changes.push(...leaderless.flatMap((group) => initOf(operation, group)));
   for (const group of unused) changes.push(...cleanupOf(operation, group));
@@ -145,6 +150,17 @@ function isAffected(operation: Operation, { id, reports }: ClusterGroup): boolea
   return live.some(({ processId, voters, learners }) =>
     [processId, ...voters, ...learners].some((process) => concerns(operation, process)),
   );
+}
+
+/** A move would delete the data of a separate group with this id, and a drain would overlook it. Only removing its node gives it up. */
+function clashOf(operation: Operation, layout: Layout, moves: readonly ReplicaMove[]): GroupProblem | undefined {
+  const isInTheWay = (id: NodeId): boolean => {
+    if (operation.type !== "rebalance" && concerns(operation, id)) return operation.type === "drain";
+    return moves.some(({ from, to }) => from === id || to === id);
+  };
+  const holder = separateReplicasOf(layout).find(isInTheWay);
+  if (holder === undefined) return undefined;
+  return { group: layout.id, problem: `node ${holder} has a separate group with this id` };
 }
 
 /** A group that is missing on a listed process, or knows any member, may exist already and be waiting for its leader. */

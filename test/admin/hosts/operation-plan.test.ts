@@ -6,6 +6,7 @@ import { clusterStateOf } from "../../../src/admin/hosts/cluster-state.js";
 import type { HostOperation } from "../../../src/admin/hosts/operation.js";
 import { planOperation } from "../../../src/admin/hosts/operation-plan.js";
 import {
+  type GroupReport,
   GroupReportSchema,
   GroupState,
   ProcessDirectorySchema,
@@ -17,7 +18,7 @@ interface Situation {
   readonly group?: bigint;
   readonly leaderId?: bigint;
   /** Node 3's report on the group. */
-  readonly third?: { state: GroupState; damaged?: boolean; voters?: bigint[]; bootstrapId?: bigint };
+  readonly third?: Partial<Pick<GroupReport, "state" | "damaged" | "voters" | "bootstrapId" | "commit">>;
   /** The source and the target of a move that an earlier operation has recorded. */
   readonly recorded?: readonly [bigint, bigint];
   readonly down?: bigint;
@@ -118,6 +119,28 @@ test.each<[string, string, Situation, string]>([
   ["keeps a replica that waits to be added", "1,2,4|", { third: { state: GroupState.RUNNING } }, ""],
 ])("rebalancing %s", (_, members, situation, expected) => {
   expect(planned({ type: "rebalance" }, members, situation)).toBe(expected);
+});
+
+const SEPARATE = { state: GroupState.RUNNING, voters: [3n], bootstrapId: 9n, commit: 5n };
+const DRAIN_3: HostOperation<bigint> = { type: "drain", id: 3n };
+
+test.each<[string, HostOperation<bigint>, string, Situation]>([
+  ["a drain of that node", DRAIN_3, "1,2,4|", {}],
+  ["a drain of that node, which was added as a learner", DRAIN_3, "1,2,4|3", {}],
+  ["a move to that node", { type: "replace", id: 4n, newId: 3n, address: "h3:1" }, "1,2,4|", {}],
+  ["the rest of such a move", { type: "rebalance" }, "1,2,4|3", { recorded: [4n, 3n] }],
+])("a separate group with the same id on node 3 prevents %s", (_, operation, members, situation) => {
+  expect(planned(operation, members, { ...situation, third: SEPARATE })).toMatch(
+    /^node 3 has a separate group with this id[^,]*$/,
+  );
+});
+
+test("a separate group with the same id prevents neither the removal of its node nor other moves", () => {
+  const third = SEPARATE;
+  expect(planned({ type: "remove", id: 3n }, "1,2,4|3", { third })).toMatch(/^(remove|replace) learner 3/);
+  expect(planned({ type: "replace", id: 4n, newId: 5n, address: "h5:1" }, "1,2,4|", { third })).toBe(
+    "replace voter 4 with node 5",
+  );
 });
 
 test("removing the lost target of an interrupted move leaves the group with three voters", () => {
