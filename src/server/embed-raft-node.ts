@@ -153,13 +153,13 @@ function warnOfIgnoredAddresses(logger: Logger): void {
   );
 }
 
-/** If the ignored nodes start with the same list and are a majority of it, they form a cluster of their own. */
+/** If the ignored nodes start with the same list, they stay without a leader. */
 function warnOfIgnoredMembers(members: MemberList, membership: Membership, logger: Logger): void {
   const ignored = members.filter(({ id }) => !isMember(membership, id) && !wasRemoved(membership, id));
   if (ignored.length === 0 || membership.voters.length === 0) return;
   logger.warn(
     { ignored: ignored.map(({ id }) => id.toString()), needsAction: true },
-    "members lists nodes that do not belong to this folder's cluster, and they may form a second one: the list only applies to an " +
-      "empty folder. Start each new node without members, and add it (docs/reference/database.md, From one member to three)",
+    "members lists nodes that do not belong to this folder's cluster: the list only applies to an empty folder. " +
+      "Start each new node without members, and add it (docs/reference/database.md, From one member to three)",
   );
 }

@@ -321,6 +321,19 @@ test("an initial state that is too large for the log survives a release with ano
   expect(await newer.commands.size()).toBe(2 ** 21);
 });
 
+test("a command that waits for the first leader names the voter that has not started", async () => {
+  const members = await addressesFor(2);
+  const [one, two] = members;
+  const replica = await startNode(one, { clusterId: "typed", members, machine });
+  const patient = replica.commands.add({}, { deadlineMs: 30_000 });
+  await expect(replica.commands.add({}, { deadlineMs: 50 })).rejects.toMatchObject({
+    code: "noLeader",
+    message: expect.stringMatching(/start node 2$/),
+  });
+  await startNode(two, { clusterId: "typed", members, machine });
+  expect(await patient).toEqual({ total: 1 });
+});
+
 test("machine must be a defined machine, and excludes stateMachine", async () => {
   const start = (options: object) =>
     Reflect.apply(embedRaftNode, undefined, [{ ...hostOptions(), ...options }]);

@@ -24,6 +24,8 @@ export interface ReplicaPort {
     Partial<Pick<RaftNode, "isQuarantined">> & {
       /** @internal */
       readonly hasUrgentCalls?: boolean;
+      /** @internal */
+      readonly awaitedVoters?: string | undefined;
     };
   readonly clock: Clock;
   readonly logger: Logger;

@@ -113,9 +113,11 @@ describe("a group that forms with all voters", () => {
     await group.propose((await group.elect()).id, "written");
     for (const id of [2n, 3n]) await start(group, id, {}, FORMING);
     await group.clock.advance(5 * ELECTION_MS);
+    expect(group.node(2n).status().waitingFor).toMatch(/^node 1 .*member add/);
     group.crash(1n);
     await group.clock.advance(20 * ELECTION_MS);
     expect(group.leader()).toBeUndefined();
+    expect(group.node(2n).status().waitingFor).toMatch(/start node 1$/);
     await group.stop();
   });
 
