@@ -153,7 +153,11 @@ function isAffected(operation: Operation, { id, reports }: ClusterGroup): boolea
 }
 
 /** A move would delete the data of a separate group with this id, and a drain would overlook it. Only removing its node gives it up. */
-function clashOf(operation: Operation, layout: Layout, moves: readonly ReplicaMove[]): GroupProblem | undefined {
+function clashOf(
+  operation: Operation,
+  layout: Layout,
+  moves: readonly ReplicaMove[],
+): GroupProblem | undefined {
   const isInTheWay = (id: NodeId): boolean => {
     if (operation.type !== "rebalance" && concerns(operation, id)) return operation.type === "drain";
     return moves.some(({ from, to }) => from === id || to === id);
