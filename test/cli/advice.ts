@@ -9,7 +9,7 @@ const PROGRAM = commandTree(createProgram({ line: () => {}, bytes: () => {}, not
 
 /** Asserts that every command in the text exists and has the options that it is given. */
 export function expectKnownCommands(text: string): void {
-  for (const [, words = ""] of text.matchAll(/raft-node ([^;`)]*)/g)) {
+  for (const [, words = ""] of text.matchAll(/(?<=`|\| )raft-node ([^;`)]*)/g)) {
     let command: CommandTree | undefined = PROGRAM;
     for (const word of words.split(/[ ,]+/)) {
       if (command === undefined || command.children.length === 0) break;

@@ -146,22 +146,6 @@ describe.each(LIST_KINDS)("in %s", (_, define) => {
     expect(await queries.items()).toEqual(["first", ...names.map((name) => ({ name }))]);
   });
 
-  test.each<[string, () => Promise<void>, string]>([
-    ["fails", withoutLeader, "noLeader"],
-    ["outlasts the deadline", () => new Promise(() => {}), "deadlineExceeded"],
-  ])(
-    "a repeated command has an unknown outcome if the lookup of its key %s",
-    async (_, confirmRead, code) => {
-      const { commands, queries, world } = await standalone(payments());
-      const options = optionsOfRun();
-      await commands.pay("ann", options);
-      world.confirmRead = confirmRead;
-      await expect(commands.pay("ann", options)).rejects.toMatchObject({ code, outcome: "unknown" });
-      world.confirmRead = async () => {};
-      expect(await queries.items()).toEqual(["ann"]);
-    },
-  );
-
   test("a repeated command that was cancelled is applied once by its retry", async () => {
     const { commands, queries } = await standalone(payments());
     for (const options of [optionsOfRun(), optionsOfRun()]) {

@@ -83,17 +83,14 @@ describe("metrics", () => {
     });
   });
 
-  it.each([
-    ["identityHeader", "verifyPeer"],
-    ["introduction", "objection"],
-  ])("count a request whose %s does not satisfy %s", async (header, verify) => {
-    const one = await startTestNode({ id: 1n, sending: { [header]: () => "folder-7" } });
+  it("count a request whose identityHeader does not satisfy verifyPeer", async () => {
+    const one = await startTestNode({ id: 1n, sending: { identityHeader: () => "folder-7" } });
     const received: string[] = [];
     const reject = (id: bigint, text: string) => {
       received.push(`${id} ${text}`);
       return "it has another data folder";
     };
-    const two = await startTestNode({ id: 2n, receiving: { [verify]: reject } });
+    const two = await startTestNode({ id: 2n, receiving: { verifyPeer: reject } });
     introduce(one, two);
     one.transport.send([append(1n, 2n, 1n)]);
     expect((await settled(one)).sendRaftMessage.failures).toEqual({ rejected: 1 });

@@ -149,9 +149,7 @@ export class Agreement {
 
   #requiredQuietTicks(): number {
     const { settings } = this.parts.node.raft;
-    if (this.#hasSilentLearner()) return settings.electionTick * SILENT_LEARNER_TIMEOUTS;
-    // A member that has not said that it is ready is still in use, so sleeping only pays after a pause.
-    return this.#alivePeers().every((id) => this.#ready.has(id)) ? 1 : settings.electionTick;
+    return this.#hasSilentLearner() ? settings.electionTick * SILENT_LEARNER_TIMEOUTS : 1;
   }
 
   #hasLog(id: NodeId): boolean {

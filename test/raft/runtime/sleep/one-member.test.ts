@@ -317,9 +317,8 @@ describe("a leader", () => {
   const roundOf = (member: Member) =>
     readSleepRequest(newMessage(MsgHeartbeat, 2n, { context: member.says(MsgHeartbeat) }))?.round;
 
-  test("asks members that are not ready to sleep after an election timeout, and sleeps last", () => {
+  test("asks its members to sleep after a quiet tick, and sleeps last", () => {
     const member = leader();
-    member.tick(ELECTION_TICKS - 1);
     expect(roundOf(member)).toBeUndefined();
     member.tick();
     respond(member, encodeAsleep(1), [2n, 3n, 4n]);
@@ -381,23 +380,5 @@ describe("a leader", () => {
     member.hear(heartbeatResponse(core, 5, { context: READY, commit }));
     member.tick(2 * ELECTION_TICKS);
     expect(roundOf(member)).toBeUndefined();
-  });
-
-  test.each<[string, (member: Member) => void, boolean]>([
-    ["a member's process is lost", ({ liveness }) => liveness.lose(2n), true],
-    ["a member sends something else", (member) => member.hear(ack(member.core, 2, 1n)), true],
-    [
-      "a member that will get the next heartbeat sends a wake-up signal",
-      (member) => respond(member, WAKE_UP),
-      false,
-    ],
-  ])("restarts its idle count only if needed when %s", (_, happen, restartsCount) => {
-    const member = leader();
-    member.tick(ELECTION_TICKS - 1);
-    happen(member);
-    member.tick();
-    expect(roundOf(member)).toBe(restartsCount ? undefined : 1);
-    member.tick(ELECTION_TICKS - 1);
-    expect(roundOf(member)).toBe(1);
   });
 });

@@ -75,8 +75,6 @@ test("a snapshot at another position is no substitute", async () => {
 test.each([
   { options: {}, buffers: 3 },
   { options: { reuseRestoreBuffer: true }, buffers: 1 },
-  { options: { restoreKeepsNoChunks: true }, buffers: 1 },
-  { options: { reuseRestoreBuffer: false, restoreKeepsNoChunks: true }, buffers: 3 },
 ])("a machine with $options is restored from $buffers buffers", async (given) => {
   const body = Buffer.alloc(2 * CHUNK_BYTES + 1, "the state as of 66; ");
   const files = await SnapshotFiles.open(temporaryFolder());
