@@ -27,8 +27,8 @@ export interface RpcLimits {
    */
   readonly backoffMaxMs: number;
   /**
-   * The HTTP/2 flow-control window of a stream. Default 4 MiB. A listener lowers it to 64 KiB on a connection whose unread requests
-   * exceed half of `sessionWindowBytes`.
+   * The HTTP/2 flow-control window of a stream. Default 4 MiB. A listener lowers it to 64 KiB for the uploads of a connection whose
+   * unread data exceeds three quarters of `sessionWindowBytes`.
    */
   readonly streamWindowBytes: number;
   /** The HTTP/2 flow-control window of a connection. Default 16 MiB. */

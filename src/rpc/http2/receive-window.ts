@@ -4,6 +4,7 @@ export class ReceiveWindow {
   #free: number;
   /** Bytes that were released, but not yet announced with WINDOW_UPDATE. */
   #unannounced = 0;
+  #extraBytes = 0;
 
   constructor(private readonly bytes: number) {
     this.#free = bytes;
@@ -13,6 +14,12 @@ export class ReceiveWindow {
   take(bytes: number): boolean {
     this.#free -= bytes;
     return this.#free >= 0;
+  }
+
+  /** Makes the window larger than its setting. The next increments add the difference, or withhold it. */
+  setExtra(bytes: number): void {
+    this.#unannounced += bytes - this.#extraBytes;
+    this.#extraBytes = bytes;
   }
 
   /**

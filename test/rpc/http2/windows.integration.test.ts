@@ -173,24 +173,61 @@ test.each([
   },
 );
 
-test("stream windows shrink while paused streams hold half of the session window", async () => {
+/** Its stream windows shrink above 600,000 unread bytes, and return at 400,000. Streams 1 to 7 are paused, and stream 9 is not. */
+async function connectionWithPausedStreams() {
   const { receive, stream } = await readyConnection({
     streamWindowBytes: 200_000,
-    sessionWindowBytes: 400_000,
+    sessionWindowBytes: 800_000,
   });
-  const bodies = (id: number, bytes: number) =>
-    Array.from({ length: bytes / 10_000 }, () => body(id, 10_000));
-  const ofStreams = async (...frames: readonly Buffer[]) =>
-    (await receive(...frames)).filter((each) => !each.startsWith("WINDOW_UPDATE 0"));
-  await receive(post(1), post(3), post(5));
-  for (const id of [1, 3]) stream(id).pause();
-  expect(await ofStreams(...bodies(1, 200_000), ...bodies(5, 90_000))).toEqual([]);
-  // Without that update, the window of stream 5 would stay negative.
-  expect(await ofStreams(body(3, 1))).toEqual([`SETTINGS 4=${WINDOW}`, "WINDOW_UPDATE 5: 90000"]);
-  expect(await ofStreams(...bodies(5, 40_000))).toEqual(["WINDOW_UPDATE 5: 40000"]);
+  await receive(...[1, 3, 5, 7, 9].map(post));
+  for (const id of [1, 3, 5, 7]) stream(id).pause();
+  /** Resolves with the replies, without those for the connection's window. */
+  const upload = async (id: number, bytes: number) => {
+    const frames = Array.from({ length: bytes / 10_000 }, () => body(id, 10_000));
+    return (await receive(...frames)).filter((each) => !each.startsWith("WINDOW_UPDATE 0"));
+  };
+  for (const id of [1, 3, 5]) expect(await upload(id, 200_000)).toEqual([]);
+  return { receive, stream, upload };
+}
+
+test("stream windows shrink while paused streams hold most of the session window", async () => {
+  const { receive, stream, upload } = await connectionWithPausedStreams();
+  expect(await upload(9, 90_000)).toEqual([]);
+  stream(9).pause();
+  // Without that update, the window of stream 9 would stay negative.
+  expect(await upload(7, 10_000)).toEqual([`SETTINGS 4=${WINDOW}`, "WINDOW_UPDATE 9: 90000"]);
   // The client may have sent this before it saw the setting.
-  expect(await ofStreams(...bodies(3, 90_000))).toEqual([]);
-  expect(await ofStreams(frame(Type.rstStream, 0, 1, uint32(8)))).toEqual(["SETTINGS 4=200000"]);
+  expect(await upload(7, 190_000)).toEqual([]);
+  expect(await receive(frame(Type.rstStream, 0, 1, uint32(8)))).toEqual([]);
+  expect(await receive(frame(Type.rstStream, 0, 3, uint32(8)))).toEqual(["SETTINGS 4=200000"]);
+});
+
+test("a stream that is read without a pause regains its window beside paused ones, until it pauses", async () => {
+  const { stream, upload } = await connectionWithPausedStreams();
+  await upload(7, 10_000);
+  let window = WINDOW;
+  /** Sends as much as the window allows, and returns how much that was. */
+  const roundTrip = async (): Promise<number> => {
+    const bytes = window - (window % 10_000);
+    window -= bytes;
+    for (const update of await upload(9, bytes)) window += Number(update.split(": ")[1]);
+    return bytes;
+  };
+  for (const _ of [1, 2, 3]) await roundTrip();
+  const regained = await roundTrip();
+  expect(regained).toBeGreaterThan(200_000 - WINDOW);
+  expect(regained).toBeLessThanOrEqual(200_000);
+
+  stream(9).receive({
+    data: () => {
+      stream(9).pause();
+      stream(9).resume();
+    },
+    end: () => {},
+  });
+  for (const _ of [1, 2]) await roundTrip();
+  expect(window).toBeGreaterThan(WINDOW / 2);
+  expect(window).toBeLessThanOrEqual(WINDOW);
 });
 
 test("the latest INITIAL_WINDOW_SIZE applies and survives other settings", async () => {
