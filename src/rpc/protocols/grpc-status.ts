@@ -15,6 +15,8 @@ const MAX_STATUS_BYTES = 7 * 1024;
 const MIN_MESSAGE_BYTES = 1024;
 /** The overhead that RFC 9113 adds to the size of each field. */
 const FIELD_BYTES = 32;
+/** No more details or headers than this can fit, and each attempt encodes all that are kept. */
+const MAX_PARTS = 200;
 const CUT_MARK = " [cut to fit gRPC's trailers]";
 
 /** Returns a handler's trailers with the status of its call. Those of an error fit the limit. */
@@ -81,8 +83,9 @@ function shortened(error: ConnectError, encode: Encode): ConnectError {
   const keepIfFits = (more: ConnectError): void => {
     if (bytesOf(encode(more)) <= MAX_STATUS_BYTES - MIN_MESSAGE_BYTES) kept = more;
   };
-  for (const detail of error.details) keepIfFits(copyOf(kept, { details: [...kept.details, detail] }));
-  for (const field of error.metadata)
+  for (const detail of error.details.slice(0, MAX_PARTS))
+    keepIfFits(copyOf(kept, { details: [...kept.details, detail] }));
+  for (const field of [...error.metadata].slice(0, MAX_PARTS))
     keepIfFits(copyOf(kept, { metadata: new Headers([...kept.metadata, field]) }));
 
   const cutAt = (length: number): ConnectError =>

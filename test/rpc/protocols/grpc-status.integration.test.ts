@@ -87,6 +87,21 @@ describe.each(Object.entries(SERVERS))("on %s", (_, start) => {
   });
 });
 
+test("the work of cutting an error does not grow with the square of its details", () => {
+  let reads = 0;
+  const counted = {
+    desc: StringValueSchema,
+    get value() {
+      reads += 1;
+      return { value: "first" };
+    },
+  };
+  const details = [counted, ...detailsOf(...Array<string>(3_000).fill("a violation"))];
+  const error = new ConnectError("invalid", Code.InvalidArgument, undefined, details);
+  errorForConnect(error, new Headers({ "content-type": "application/grpc" }));
+  expect(reads).toBeLessThan(1_000);
+});
+
 test("an error from another service still counts as received once it is cut", () => {
   const received = Object.assign(new ConnectError("x".repeat(9_000)), { isWireError: true });
   const cut = errorForConnect(received, new Headers({ "content-type": "application/grpc" }));
