@@ -36,6 +36,13 @@ export function endOf(prefix: string): string {
   }
 }
 
+/** Compares keys as the store does. The operator `<` would put an emoji before U+E000 to U+FFFF. */
+export function sortsBefore(key: string, other: string): boolean {
+  let at = 0;
+  while (at < key.length && key[at] === other[at]) at += 1;
+  return (key.codePointAt(at) ?? -1) < (other.codePointAt(at) ?? -1);
+}
+
 /** Returns the folder of a key, such as `a/b/` for `a/b/c`. */
 export function folderOf(key: string): string {
   return key.slice(0, key.lastIndexOf("/") + 1);

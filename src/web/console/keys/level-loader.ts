@@ -1,5 +1,6 @@
 // Loads one level of the tree. Listing it can take a request for each folder, so rows are kept until a change affects them.
 
+import { sortsBefore } from "./key-names.js";
 import { type Level, listLevel, peek, rowOf } from "./listing.js";
 import type { KeysChange } from "./use-changes.js";
 
@@ -40,8 +41,9 @@ export class LevelLoader {
     return level;
   }
 
-  /** Returns true if all changes are within listed folders that still exist. */
-  async #keeps({ rows }: Level, changed: readonly string[], signal: AbortSignal): Promise<boolean> {
+  /** Returns true if all changes are beyond the listed rows, or within listed folders that still exist. */
+  async #keeps({ rows, next }: Level, names: readonly string[], signal: AbortSignal): Promise<boolean> {
+    const changed = names.filter((name) => next === undefined || !sortsBefore(next, name));
     const folders = new Set(rows.flatMap(({ kind, name }) => (kind === "folder" ? name : [])));
     if (!changed.every((name) => folders.has(name))) return false;
     for (const name of changed) if ((await peek(name, signal)).isEmpty) return false;

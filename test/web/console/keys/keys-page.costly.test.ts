@@ -395,6 +395,21 @@ test("a change within a folder costs one request, and an emptied folder disappea
   await page.until(() => textOf(all("aside ul")[0]) === "b/" || undefined);
 });
 
+test("a change beyond the loaded rows costs no request", async () => {
+  const { page, write, writeAll } = await openKeys("#/operate");
+  await writeAll(Array.from({ length: 101 }, (_, at) => `\uff21${at + 100}`));
+  location.hash = "#/keys";
+  await page.says("Show more");
+  await page.wait(2_000);
+  const before = page.calls.length;
+  // The store sorts an emoji after U+FF21, and JavaScript before it.
+  await write("🚀", "");
+  await page.wait(2_000);
+  expect(page.calls.slice(before)).not.toContain("Range");
+  await page.press("Show more");
+  await page.until(() => all("aside a").length === 102 || undefined);
+});
+
 test("the tree shows a key that was written between its listing and the start of the watch", async () => {
   const { page, write } = await openKeys("#/keys", { early: "" });
   const held: (() => void)[] = [];
