@@ -1,4 +1,4 @@
-// Serves static files to browsers. Pages may only load resources from this node, and cannot be framed.
+// Serves static files to browsers. Pages cannot be framed, and load only images from elsewhere, by which the console finds a node that runs.
 
 import { createHash } from "node:crypto";
 import { promisify } from "node:util";
@@ -22,7 +22,7 @@ export type WebFiles = (path: string) => Promise<WebFile> | MovedFile | undefine
 
 const HEADERS = {
   "content-security-policy":
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src http: https:; connect-src 'self'; " +
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
   "cross-origin-opener-policy": "same-origin",
   "cross-origin-resource-policy": "same-origin",
@@ -84,6 +84,7 @@ function send(request: NodeRequest, response: NodeResponse, file: CachedFile): v
   const body = takesGzip ? file.gzipped : file.content;
   const headers = {
     ...HEADERS,
+    ...(file.contentType.startsWith("image/") && { "cross-origin-resource-policy": "cross-origin" }),
     etag: file.etag,
     ...(!isKnown && { "content-type": file.contentType, "content-length": body.length }),
     ...(!isKnown && takesGzip && { "content-encoding": "gzip" }),

@@ -31,6 +31,15 @@ function reports(own = "http://node:80", second = "http://two:8001", secondClust
   });
 }
 
+function loadImages(decode: () => Promise<void>): void {
+  vi.stubGlobal(
+    "Image",
+    class {
+      decode = decode;
+    },
+  );
+}
+
 /** Also returns the URLs to which the page navigates. */
 async function openCluster(hash: string, nodes = reports()): Promise<{ page: ConsolePage; moves: string[] }> {
   const { routes } = await startStore();
@@ -42,6 +51,7 @@ async function openCluster(hash: string, nodes = reports()): Promise<{ page: Con
   const moves: string[] = [];
   location.assign = (url) => void moves.push(String(url));
   vi.stubGlobal("navigator", { onLine: true });
+  loadImages(() => Promise.resolve());
   await page.says("shop");
   return { page, moves };
 }
@@ -84,6 +94,7 @@ test.each([
 
 test.each([
   ["has a token", () => sessionStorage.setItem("placement-center-token", "secret")],
+  ["reaches no other node", () => loadImages(() => Promise.reject(new Error("refused")))],
   ["is offline", () => vi.stubGlobal("navigator", { onLine: false })],
 ])("a page that %s only links the other consoles", async (_, prepare) => {
   const { page, moves } = await openCluster("#/cluster");

@@ -1,5 +1,4 @@
-// The notice that the page has lost its node. It links the other consoles, and continues on one of them if it can. The content
-// security policy allows no request to another node, so the page can only navigate there, and cannot test it first.
+// The notice that the page has lost its node. It links the other consoles, and continues on one of them if it can.
 
 import { useEffect } from "preact/hooks";
 import type { NodeReport, ProcessReport } from "../../../gen/service_pb.js";
@@ -58,17 +57,32 @@ export function asSilent<Report extends NodeReport | ProcessReport>(report: Repo
   return { ...report, metrics: undefined, problem: "this browser cannot reach it" };
 }
 
-/** Opens this page at another origin, as soon as that loses nothing. A hidden page waits, because its node may come back. */
+/** Opens this page at another origin, as soon as that responds and nothing is lost. A hidden page waits, because its node may come back. */
 function useMove(origin: string | undefined): void {
   useEffect(() => {
     if (origin === undefined) return;
-    const timer = setInterval(() => {
-      if (isPageHeld() || document.visibilityState !== "visible") return;
-      clearInterval(timer);
+    let isWanted = true;
+    const mayMove = (): boolean => isWanted && !isPageHeld() && document.visibilityState === "visible";
+    const timer = setInterval(async () => {
+      if (!mayMove() || !(await responds(origin)) || !mayMove()) return;
+      isWanted = false;
       location.assign(samePageAt(origin));
     }, PATIENCE_MS);
-    return () => clearInterval(timer);
+    return () => {
+      isWanted = false;
+      clearInterval(timer);
+    };
   }, [origin]);
+}
+
+/** The whole cluster may have stopped. An image is all that the content security policy lets a page load from another node. */
+function responds(origin: string): Promise<boolean> {
+  const icon = new Image();
+  icon.src = `${origin}/console/icon.svg`;
+  return icon.decode().then(
+    () => true,
+    () => false,
+  );
 }
 
 function samePageAt(origin: string): string {
