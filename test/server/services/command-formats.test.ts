@@ -209,6 +209,12 @@ test("a node that was rolled back warns once, and does not grant the newer forma
   await expect(monitor.require(4)).rejects.toMatchObject({ code: "invalidArgument" });
 });
 
+test("a missing format is an invalid argument, which no retry can correct", async () => {
+  const { monitor } = monitorOf({ 2: 3, 3: 3 }, { allowed: 3 });
+  const required = Reflect.apply(monitor.require, monitor, [undefined]);
+  await expect(required).rejects.toMatchObject({ code: "invalidArgument" });
+});
+
 test("a follower whose allowed format cannot be read keeps running", async () => {
   const { node, clock, formats, warnings } = monitorOf({ 2: 3, 3: 3 }, { allowed: 3 });
   node.lead(2n);
