@@ -57,8 +57,14 @@ export class CommandSubmitter implements Submitter {
     const { machine } = this;
     const earlier = this.#definition === machine ? undefined : payloadsOf(machine.previous, name, input);
     const payload = codec.encode(input);
-    if (earlier === undefined && !(payload instanceof Promise)) return () => this.formOf(name, payload);
-    return Promise.all([payload, earlier]).then((payloads) => () => this.formOf(name, ...payloads));
+    if (earlier === undefined && !(payload instanceof Promise)) return this.#encoded(name, payload);
+    return Promise.all([payload, earlier]).then((payloads) => this.#encoded(name, ...payloads));
+  }
+
+  #encoded(name: string, newest: Payload, earlier?: Payloads): EncodedCommand {
+    let bytes = newest.length;
+    for (const { length } of earlier?.values() ?? []) bytes += length;
+    return { bytes, form: () => this.formOf(name, newest, earlier) };
   }
 
   /** @param earlier the payloads for the definitions before the newest, while one of them may apply */

@@ -8,7 +8,6 @@ import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
-import { tryAsync } from "../../util/try-async.js";
 import type { AppliedCommand } from "../feed/change-history.js";
 import { unvalidatedCodec } from "../input/input.js";
 import { decodeWrites } from "../ledger/writes-entry.js";
@@ -51,18 +50,14 @@ export class DatabaseBinding extends EngineBinding {
     this.batches = new BatchSender(link, (attempt) => this.senderWith(attempt));
   }
 
-  /** Refuses unknown options, and gives an input that the leader has refused the same `cause` on every node. */
+  /** Refuses unknown options. */
   override send(command: CompiledCommand, input: unknown, options?: CommandOptions): Promise<unknown> {
-    return tryAsync(() => {
+    try {
       if (options !== undefined) requireCommandOptions(options);
       return super.send(command, input, options);
-    }).catch(async (error: unknown) => {
-      if (!(error instanceof RaftNodeError) || error.code !== "invalidArgument") throw error;
-      if (Array.isArray(error.cause)) throw error;
-      // An error from another node lacks the schema's issues, so this node validates the input too, unless the schema is async.
-      const own = refusalOf(command, input);
-      throw own?.message === error.message && error.outcome === "notApplied" ? own : error;
-    });
+    } catch (error) {
+      return Promise.reject(error);
+    }
   }
 
   override runQuery<Result>(name: string, run: () => Result): Result {
@@ -101,21 +96,16 @@ export class DatabaseBinding extends EngineBinding {
     return send;
   }
 
-  /** Returns a sender for the database's own commands, which skip `inTurn`, this node's queue for the application's commands. */
+  /** Returns a sender for the database's own commands, which skip this node's backlog and queue for the application's commands. */
   senderWith(attempt: CommandRoute["attempt"]): CommandSender {
     const { port, route } = this.link;
-    const direct: CommandRoute = { retrier: route.retrier, inTurn: (_, send) => send(), attempt };
+    const direct: CommandRoute = {
+      retrier: route.retrier,
+      reserve: () => () => {},
+      inTurn: (_, send) => send(),
+      attempt,
+    };
     return new CommandSender(port, direct, this.setup, new DatabaseSubmitter(this.database, port.node));
-  }
-}
-
-function refusalOf({ schema }: CompiledCommand, input: unknown): Error | undefined {
-  try {
-    const payload = schema.encode(input);
-    if (payload instanceof Promise) payload.catch(() => {});
-    return undefined;
-  } catch (error) {
-    return error instanceof RaftNodeError ? error : undefined;
   }
 }
 

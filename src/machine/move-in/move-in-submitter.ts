@@ -11,7 +11,14 @@ import type { Payload } from "../input/input.js";
 import type { Machine } from "../machine.js";
 import type { DecodedInput } from "../sending/decoded-input.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
-import type { Call, CommandForm, Fingerprints, Preparation, SentCommand } from "../sending/submitter.js";
+import type {
+  Call,
+  CommandForm,
+  EncodedCommand,
+  Fingerprints,
+  Preparation,
+  SentCommand,
+} from "../sending/submitter.js";
 
 export class MoveInSubmitter extends CommandSubmitter {
   constructor(
@@ -69,6 +76,10 @@ export class MoveInSubmitter extends CommandSubmitter {
 
   explainFailure(name: string, problem: string): string {
     return this.next.explainFailure(name, problem);
+  }
+
+  explainInvalid(command: SentCommand, encoded: EncodedCommand, error: RaftNodeError): RaftNodeError {
+    return this.next.explainInvalid(command, encoded, error);
   }
 
   override async isRetryOf(first: Fingerprints, call: Call): Promise<boolean> {

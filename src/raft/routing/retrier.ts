@@ -49,12 +49,38 @@ export class Retrier {
     return this.#isDrained;
   }
 
-  /** Calls `attempt` until it succeeds, or until a retry is useless, unsafe or too late. A first success costs one promise. */
-  run<T>(request: RoutedRequest, attempt: () => T | Promise<T>): Promise<T> {
-    if (this.#isDraining) return Promise.reject(request.conclude(new ShuttingDown()));
+  /**
+   * Calls `attempt` until it succeeds, or until a retry is useless, unsafe or too late. A first success costs one promise.
+   * @param release is called once, when the request has ended
+   */
+  run<T>(request: RoutedRequest, attempt: () => T | Promise<T>, release?: Cancel): Promise<T> {
+    if (this.#isDraining) {
+      release?.();
+      return Promise.reject(request.conclude(new ShuttingDown()));
+    }
     this.#inFlight += 1;
-    return tryAsync(attempt).then(this.#succeed, (error: unknown) =>
-      isRefusal(error) ? this.#refuse(request, error) : this.#retry(request, attempt, error),
+    return tryAsync(attempt).then(
+      (result) => {
+        this.#inFlight -= 1;
+        release?.();
+        return result;
+      },
+      (error: unknown) => {
+        if (!isRefusal(error)) return this.#retry(request, attempt, error, release);
+        this.#inFlight -= 1;
+        return this.refuse(request, error, release);
+      },
+    );
+  }
+
+  /** It rejects in a later turn. A caller that retries a refusal at once would otherwise never let the event loop turn. */
+  refuse(request: RoutedRequest, refusal: RaftNodeError, release?: Cancel): Promise<never> {
+    if (this.#refused.length === 0) this.options.clock.soon(() => this.#rejectRefused());
+    return new Promise((_, reject) =>
+      this.#refused.push(() => {
+        release?.();
+        reject(request.conclude(refusal));
+      }),
     );
   }
 
@@ -69,25 +95,18 @@ export class Retrier {
     for (const wake of this.#waiting) wake();
   }
 
-  readonly #succeed = <T>(result: T): T => {
-    this.#inFlight -= 1;
-    return result;
-  };
-
-  /** It rejects in a later turn. A caller that retries a refusal at once would otherwise never let the event loop turn. */
-  #refuse(request: RoutedRequest, refusal: RaftNodeError): Promise<never> {
-    this.#inFlight -= 1;
-    if (this.#refused.length === 0) this.options.clock.soon(() => this.#rejectRefused());
-    return new Promise((_, reject) => this.#refused.push(() => reject(request.conclude(refusal))));
-  }
-
   #rejectRefused(): void {
     const refused = this.#refused;
     this.#refused = [];
     for (const reject of refused) reject();
   }
 
-  async #retry<T>(request: RoutedRequest, attempt: () => T | Promise<T>, first: unknown): Promise<T> {
+  async #retry<T>(
+    request: RoutedRequest,
+    attempt: () => T | Promise<T>,
+    first: unknown,
+    release: Cancel | undefined,
+  ): Promise<T> {
     try {
       for (let error = first; ; ) {
         await this.#waitToRetry(request, error);
@@ -101,6 +120,7 @@ export class Retrier {
       throw request.conclude(error);
     } finally {
       this.#inFlight -= 1;
+      release?.();
     }
   }
 

@@ -55,7 +55,7 @@ export const BINARY: Codec = {
         : fromBinary(schema, bytes, binaryOptions);
     } catch (error) {
       const problem = `the request is not a valid ${schema.typeName}: ${messageOf(error)}`;
-      throw new ConnectError(problem, Code.InvalidArgument);
+      throw invalidRequest(schema, problem);
     }
   },
   encode: (schema, message, { binaryOptions }) =>
@@ -80,7 +80,7 @@ export function jsonCodec(defaults: Partial<JsonWriteOptions>): Codec {
         const message = fromJsonString(schema, text, options);
         return hasEscapedKey(text) ? fromJson(schema, parseJson(text) as JsonValue, options) : message;
       } catch (error) {
-        throw new ConnectError(messageOf(error).slice(0, MAX_PROBLEM_LENGTH), Code.InvalidArgument);
+        throw invalidRequest(schema, messageOf(error).slice(0, MAX_PROBLEM_LENGTH));
       }
     },
     encode: (schema, message, { jsonOptions }, isReserved) =>
@@ -89,6 +89,13 @@ export function jsonCodec(defaults: Partial<JsonWriteOptions>): Codec {
 }
 
 export const JSON_CODEC = jsonCodec({});
+
+/** The levels of a `google.protobuf.Value` count against the decoder's limit, but those of a text do not. */
+function invalidRequest(schema: DescMessage, problem: string): ConnectError {
+  const isTooDeep = "inputText" in schema.field && problem.includes("recursion depth");
+  const remedy = isTooDeep ? "; send a deeply nested input as JSON text in inputText" : "";
+  return new ConnectError(problem + remedy, Code.InvalidArgument);
+}
 
 const holdsAnyJsonBySchema = new WeakMap<DescMessage, boolean>();
 

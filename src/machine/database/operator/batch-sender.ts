@@ -55,7 +55,7 @@ export class BatchSender {
     this.#inFlight.set(number, batch);
     try {
       const options = { deadlineMs, signal, idempotencyKey };
-      return (await this.#sender.send(COMMAND, number, options, fingerprint)) as BatchResult;
+      return (await this.#sender.send(COMMAND, number, options, { fingerprint })) as BatchResult;
     } catch (error) {
       if (error instanceof CommandRejected)
         return error.code === "alreadyExists"

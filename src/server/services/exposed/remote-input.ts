@@ -2,6 +2,7 @@
 
 import { type DescMessage, fromJson, toJson } from "@bufbuild/protobuf";
 import { ValueSchema } from "@bufbuild/protobuf/wkt";
+import type { HandlerContext } from "@connectrpc/connect";
 import type { DatabaseCommandRequest } from "../../../gen/service_pb.js";
 import {
   type ParsedRequest,
@@ -13,16 +14,20 @@ import { DecodedInput } from "../../../machine/sending/decoded-input.js";
 import { parseJsonText, requireExactNumbers } from "../../../protocol/values/json-text.js";
 import { contentsOf, isObject, kindOf } from "../../../protocol/values/object-kinds.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import { responseMemoryOf } from "../../../rpc/memory/reservation.js";
 import { parseJson } from "../../../util/json.js";
 import { abridged } from "../../../util/shown.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { QuerySchema } from "./exposure.js";
+import { AS_PLAIN_DATA, decodedBytesOf } from "./json-memory.js";
 
 type Argument = DatabaseCommandRequest["argument"];
 
 const MAX_DEPTH = 100;
 const MAX_BIGINT_LENGTH = 5_000;
 const MAX_PROBLEM_LENGTH = 500;
+/** The charge for a request covers a text up to this length, even if it is decoded. */
+const MAX_UNRESERVED_LENGTH = 1_024;
 
 export interface InputRules {
   /** Names the call in errors, as in "command book". */
@@ -32,6 +37,22 @@ export interface InputRules {
   readonly maxLength: number;
   /** Whether `expose.authorize` is going to see the input. */
   readonly isForHook: boolean;
+}
+
+/**
+ * Counts an input that is going to wait in its decoded form against the budget of calls, which has charged only its text. Returns a
+ * promise if the call has to wait for that memory before it decodes the input.
+ */
+export function reserveForInput(
+  argument: Argument,
+  context: HandlerContext,
+  purpose: "read" | "write",
+): Promise<void> | undefined {
+  if (argument.case !== "inputText" || argument.value.length <= MAX_UNRESERVED_LENGTH) return undefined;
+  const memory = responseMemoryOf(context, purpose);
+  const bytes = decodedBytesOf(argument.value, AS_PLAIN_DATA);
+  if (memory.tryReserve(bytes)) return undefined;
+  return memory.reserve(bytes, context.signal).then(() => context.signal.throwIfAborted());
 }
 
 /** @throws RaftNodeError `invalidArgument` or `tooLarge` */
