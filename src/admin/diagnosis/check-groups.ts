@@ -10,6 +10,7 @@ import {
   checkDisks,
   checkLeaderTasks,
   checkMigrations,
+  checkSlowLeaders,
   checkSnapshotFailures,
   checkVersions,
 } from "./check-cluster.js";
@@ -80,6 +81,7 @@ export function checkGroups(
     ...checkSpread(processes, views),
     ...checkSpace(processes),
     ...checkDisks(responses),
+    ...checkSlowLeaders(responses),
     ...checkSnapshotFailures(responses),
     ...checkVersions(responses),
     ...checkMigrations(responses),

@@ -217,11 +217,14 @@ test("reports exactly the expected findings for any cluster", () => {
   );
 });
 
-test("a node whose latest write was slow gets a warning", () => {
+test.each([
+  { facts: { slowWriteMs: 2_000 }, check: "disk", says: "2000 ms" },
+  { facts: { wasSlowLeader: true }, check: "leader", says: "transferred its leadership" },
+])("a slow node gets a warning: $facts", ({ facts, check, says }) => {
   const membership = { members: [{ id: 1n, address: "h:1" }] };
-  const metrics = create(MetricsResponseSchema, { id: 1n, membership, slowWriteMs: 2_000 });
+  const metrics = create(MetricsResponseSchema, { id: 1n, membership, ...facts });
   expect(checkCluster([{ endpoint: "h:1", metrics, clockAheadMs: 0 }])).toContainEqual(
-    expect.objectContaining({ severity: "warning", check: "disk", says: expect.stringContaining("2000 ms") }),
+    expect.objectContaining({ severity: "warning", check, says: expect.stringContaining(says) }),
   );
 });
 

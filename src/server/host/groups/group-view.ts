@@ -24,6 +24,8 @@ export interface GroupView {
   readonly stuck?: Stuck | undefined;
   /** See `NodeStatus.slowWriteMs`. */
   readonly slowWriteMs?: number | undefined;
+  /** @internal */
+  readonly wasSlowLeader?: boolean | undefined;
   /** See `NodeStatus.snapshotFailure`. */
   readonly snapshotFailure?: string | undefined;
   /** What the comparisons of states have shown about the replica in this process. Undefined if it takes no part in them. */

@@ -62,6 +62,7 @@ export function ownReport(
     metrics: {
       ...processMetrics(host),
       slowWriteMs,
+      wasSlowLeader: groups.some((group) => group.wasSlowLeader) || undefined,
       snapshotFailure,
       copyWarning: copyWarningOf(host, groups),
       consoleOrigin: consoleOriginAt(directory.ownAddress, host),
