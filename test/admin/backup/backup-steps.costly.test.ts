@@ -521,7 +521,8 @@ describe("restoring a backup", () => {
   test.each([
     ["750", "750"],
     ["500", "700"],
-  ])("keeps an empty folder's mode %s, with full access for the owner", async (before, after) => {
+    ["755", "750"],
+  ])("keeps an empty folder's mode %s, with full access for the owner and none for other users", async (before, after) => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
     mkdirSync(data, { mode: before });
@@ -541,7 +542,8 @@ describe("restoring a backup", () => {
     const flushed = flushedFolders();
     await restoreBackup(file, restoreOptions(data));
     expect(flushed).toEqual(expect.arrayContaining([data, dirname(data), dirname(dirname(data))]));
-    expect(statSync(data).mode, "the folder has the default mode").toBe(statSync(dirname(data)).mode);
+    const closedToOthers = statSync(dirname(data)).mode & ~0o007;
+    expect(statSync(data).mode, "the folder has the default mode, except for other users").toBe(closedToOthers);
   });
 
   test("does not replace a folder that gains a file during the restore", async () => {

@@ -43,12 +43,12 @@ async function removeEmptyFolder(folder: string): Promise<void> {
   await rmdir(folder);
 }
 
-/** The new folder must not be accessible to more users than the one that it replaces. */
+/** The new folder must not be accessible to more users than the one that it replaces, and never beyond its owner and its group. */
 async function modeFor(folder: string): Promise<number> {
   try {
-    return ((await stat(folder)).mode & 0o777) | 0o700;
+    return ((await stat(folder)).mode & 0o770) | 0o700;
   } catch (error) {
-    if (hasCode(error, "ENOENT")) return 0o777;
+    if (hasCode(error, "ENOENT")) return 0o770;
     throw error;
   }
 }
