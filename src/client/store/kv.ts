@@ -219,10 +219,17 @@ export function compareMessage(compare: TxnCompare, space: KeySpace): MessageIni
   if (!Object.hasOwn(RELATIONS, relation)) {
     throw invalidArgument(`a relation must be ${Object.keys(RELATIONS).join(", ")}, not ${shown(relation)}`);
   }
+  // Under another name, a relation would be ignored, and the comparison would test for equality.
+  for (const [name, value] of Object.entries(compare)) {
+    if (FIELDS.includes(name) || value === relation) continue;
+    if (typeof value === "string" && Object.hasOwn(RELATIONS, value))
+      throw invalidArgument(`a comparison has ${shown(value)} as its field ${name}: name that field relation`);
+  }
   return { key: space.toStored(key), relation: RELATIONS[relation], target: targetOf(compare) };
 }
 
 const TARGETS = ["version", "createRevision", "modRevision", "value", "exists"];
+const FIELDS = ["key", "relation", ...TARGETS];
 
 /** @throws PlacementError `invalidArgument` unless exactly one target is given, because a second one would be ignored */
 function targetOf(compare: TxnCompare): MessageInitShape<typeof CompareSchema>["target"] & object {

@@ -86,6 +86,9 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
       "no condition ifModRevison": () => client.delete("a", Object({ ifModRevison: 0n })),
       "no condition modRevision": () => client.delete("a", Object({ modRevision: 0n })),
       "no condition ifUnchangedSince": () => client.set("a", "2", Object({ ifUnchangedSince: 0n })),
+      "must be an object, as in { ifModRevision }, but are 0n": () => client.set("a", "2", 0n as never),
+      'has "notEqual" as its field op': () =>
+        client.txn({ compare: [Object({ key: "a", value: "1", op: "notEqual" })], success: [removal] }),
       "has its conditions in compare": () =>
         client.txn({ success: [Object({ ...removal, ifModRevision: 0n })] }),
       "but no compares": () => client.txn(Object({ compares: compare, success: [removal] })),
