@@ -177,6 +177,12 @@ describe("the tables of a feed", () => {
       await expect(changesOf({ tables })).rejects.toThrow("one or more tables");
     for (const name of ["prefix", "table"])
       await expect(changesOf({ [name]: "stock" })).rejects.toThrow(`no option ${name}`);
+    await expect(changesOf({ tabels: ["stock"] })).rejects.toThrow("no option tabels");
+    for (const name of ["from", "since"])
+      await expect(changesOf({ after: undefined, [name]: 0n })).rejects.toThrow("pass the position as after");
+    for (const options of ["stock", ["stock"], 0n])
+      expect(() => started[side].changes(options as never)).toThrow("must be an object");
+    expect(await changesOf({ label: "audit", from: "billing" })).toHaveLength(3);
   });
 
   test("decide which node serves it", async () => {
