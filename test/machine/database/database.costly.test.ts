@@ -47,6 +47,15 @@ test("a handler runs once, and not again on followers or after a restart", async
   expect(runs).toBe(3);
 });
 
+test("a number as an idempotency key is refused as an invalid argument", async () => {
+  await using cluster = await testCluster({ machine: bank(0) });
+  const { commands } = await cluster.leader();
+  await expect(commands.deposit({ name: "ada", amount: 1 }, Object({ idempotencyKey: 12 }))).rejects.toMatchObject({
+    code: "invalidArgument",
+    outcome: "notApplied",
+  });
+});
+
 test("handlers see the writes and deletions in flight, and queries do not", async () => {
   await using cluster = await testCluster({ machine: bank(0) });
   const leader = await cluster.leader();
@@ -406,7 +415,7 @@ test.each<[object, string]>([
   [{ commands: { a: { apply: async () => 1 } } }, "must not be async"],
   [{ commands: { a: { since: 2, apply() {} } } }, "since is not an option"],
   [{ commands: { "(index)": { apply() {} } } }, "is reserved"],
-  [{ version: 2 }, "version is not an option"],
+  [{ version: 2 }, "version is not an option: a database has tables, "],
   [{ tables: { a: table } }, "result of table()"],
   [{ backfills: { fill: { table: "other", apply() {} } } }, "a declared table"],
   [{ backfills: { fill: { table: "accounts", async apply() {} } } }, "must not be async"],
