@@ -223,7 +223,9 @@ export function compareMessage(compare: TxnCompare, space: KeySpace): MessageIni
   for (const [name, value] of Object.entries(compare)) {
     if (FIELDS.includes(name) || value === relation) continue;
     if (typeof value === "string" && Object.hasOwn(RELATIONS, value))
-      throw invalidArgument(`a comparison has ${shown(value)} as its field ${name}: name that field relation`);
+      throw invalidArgument(
+        `a comparison has ${shown(value)} as its field ${name}: name that field relation`,
+      );
   }
   return { key: space.toStored(key), relation: RELATIONS[relation], target: targetOf(compare) };
 }

@@ -522,13 +522,16 @@ describe("restoring a backup", () => {
     ["750", "750"],
     ["500", "700"],
     ["755", "750"],
-  ])("keeps an empty folder's mode %s, with full access for the owner and none for other users", async (before, after) => {
-    const { folder, file } = await newBackup();
-    const data = join(folder, "node");
-    mkdirSync(data, { mode: before });
-    await restoreBackup(file, restoreOptions(data));
-    expect((statSync(data).mode & 0o777).toString(8)).toBe(after);
-  });
+  ])(
+    "keeps an empty folder's mode %s, with full access for the owner and none for other users",
+    async (before, after) => {
+      const { folder, file } = await newBackup();
+      const data = join(folder, "node");
+      mkdirSync(data, { mode: before });
+      await restoreBackup(file, restoreOptions(data));
+      expect((statSync(data).mode & 0o777).toString(8)).toBe(after);
+    },
+  );
 
   test("syncs after the final rename", async () => {
     const { folder, file } = await newBackup();
@@ -543,7 +546,9 @@ describe("restoring a backup", () => {
     await restoreBackup(file, restoreOptions(data));
     expect(flushed).toEqual(expect.arrayContaining([data, dirname(data), dirname(dirname(data))]));
     const closedToOthers = statSync(dirname(data)).mode & ~0o007;
-    expect(statSync(data).mode, "the folder has the default mode, except for other users").toBe(closedToOthers);
+    expect(statSync(data).mode, "the folder has the default mode, except for other users").toBe(
+      closedToOthers,
+    );
   });
 
   test("does not replace a folder that gains a file during the restore", async () => {

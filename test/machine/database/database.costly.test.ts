@@ -50,7 +50,9 @@ test("a handler runs once, and not again on followers or after a restart", async
 test("a number as an idempotency key is refused as an invalid argument", async () => {
   await using cluster = await testCluster({ machine: bank(0) });
   const { commands } = await cluster.leader();
-  await expect(commands.deposit({ name: "ada", amount: 1 }, Object({ idempotencyKey: 12 }))).rejects.toMatchObject({
+  await expect(
+    commands.deposit({ name: "ada", amount: 1 }, Object({ idempotencyKey: 12 })),
+  ).rejects.toMatchObject({
     code: "invalidArgument",
     outcome: "notApplied",
   });
