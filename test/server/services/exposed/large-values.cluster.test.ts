@@ -9,8 +9,9 @@ import { z } from "zod";
 import { DatabaseService } from "../../../../src/gen/service_pb.js";
 import { defineDatabase, type ExposeConfig } from "../../../../src/index.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
+import { oldGenerationBytes } from "../../../../src/util/heap.js";
 import { failureOf } from "../../../support/failure.js";
-import { kept } from "../../../support/garbage.js";
+import { collectGarbage, kept } from "../../../support/garbage.js";
 import { startCluster } from "../../../support/nodes.js";
 
 const zeros = (length: number): number[] => Array(length).fill(0);
@@ -109,6 +110,20 @@ test("a result that the heap cannot hold as a Value is refused with the advice t
     expect((await client[kind]({ ...large, asText: true })).resultText).toHaveLength(200_001);
   }
   expect((await client.query(withText("zeros", 100))).result?.kind.case).toBe("listValue");
+});
+
+test("garbage in the heap does not keep a result from being served as a Value", async () => {
+  const { replica, address } = await startCluster(1, { machine, expose });
+  await replica.commands.take(0, { deadlineMs: 60_000 });
+  collectGarbage();
+  vi.stubEnv("NODE_OPTIONS", `--max-old-space-size=${Math.ceil((1.2 * oldGenerationBytes()) / 2 ** 20) + 40}`);
+  onTestFinished(() => void vi.unstubAllEnvs());
+  // A collection moves the arrays into the old generation, where they stay until the next one.
+  const garbage = Array.from({ length: 100 }, () => zeros(100_000));
+  collectGarbage();
+  garbage.length = 0;
+  const { result } = await clientOf(address).query(withText("zeros", 100_000));
+  expect(result?.kind.case).toBe("listValue");
 });
 
 test("an input that is too deep for a Value is refused with the advice to send text", async () => {
