@@ -31,7 +31,8 @@ export function withOriginOf(original: ConnectError, copy: ConnectError): Connec
   return Reflect.get(original, "isWireError") === true ? Object.assign(copy, { isWireError: true }) : copy;
 }
 
-function wasReceived(error: ConnectError): boolean {
+/** Whether a client of Connect has read the error from a response. */
+export function wasReceived(error: ConnectError): boolean {
   if (Reflect.get(error, "isWireError") === true) return true;
   // Connect does not mark a plain HTTP error, and its older versions mark none. These headers reveal a response.
   return error.metadata.has("content-type") || error.metadata.has("grpc-status");
