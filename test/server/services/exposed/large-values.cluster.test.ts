@@ -116,7 +116,10 @@ test("garbage in the heap does not keep a result from being served as a Value", 
   const { replica, address } = await startCluster(1, { machine, expose });
   await replica.commands.take(0, { deadlineMs: 60_000 });
   collectGarbage();
-  vi.stubEnv("NODE_OPTIONS", `--max-old-space-size=${Math.ceil((1.2 * oldGenerationBytes()) / 2 ** 20) + 40}`);
+  vi.stubEnv(
+    "NODE_OPTIONS",
+    `--max-old-space-size=${Math.ceil((1.2 * oldGenerationBytes()) / 2 ** 20) + 40}`,
+  );
   onTestFinished(() => void vi.unstubAllEnvs());
   // A collection moves the arrays into the old generation, where they stay until the next one.
   const garbage = Array.from({ length: 100 }, () => zeros(100_000));
