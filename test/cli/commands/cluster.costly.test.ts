@@ -91,7 +91,7 @@ test("prints example commands, a restart command and the data folder as given", 
   const [first] = await live(folder);
   const lines = written.join("").split("\n");
   expect(lines.filter((line) => /^\S|start it again|its log/.test(line))).toEqual([
-    `placement center: cluster ${first?.after("--cluster-id")}, data in ${folder}`,
+    `raft-node: cluster ${first?.after("--cluster-id")}, data in ${folder}`,
     expect.stringMatching(/^node 1 follower .* \| node 3 follower/),
     expect.stringMatching(/^node 1 leader /),
     "Open the console of any node in a browser:",
