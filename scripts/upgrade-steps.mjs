@@ -12,6 +12,24 @@ const STEPS = [
     find: /\bDatabaseTable</g,
     replace: "WritableTable<",
   },
+  {
+    step: "say what a restore is for",
+    paths: ["test/e2e/own-state-machine.e2e.test.ts"],
+    find: "snapshot restore ",
+    replace: "snapshot restore --restored-before 0 ",
+  },
+  {
+    step: "set tls.peerNames",
+    paths: ["examples/placement-center/main.ts"],
+    find: "optionalClientCertificates: true,",
+    replace: '$& peerNames: ["node-1"],',
+  },
+  {
+    step: "expect the name raft-node in help and advice",
+    paths: ["test/e2e/package.e2e.test.ts"],
+    find: "placement-center get",
+    replace: "raft-node get",
+  },
 ];
 
 /** @throws if a step changes nothing in one of its files, because it is then outdated */
