@@ -138,12 +138,8 @@ describe("Docker image", () => {
 
   test("links the command that package.json names", () => {
     const { bin }: { bin: Record<string, string> } = JSON.parse(readText("package.json"));
-    expect(last).toContain(
-      `ln -s /opt/placement-center/${bin["placement-center"]} /usr/local/bin/placement-center`,
-    );
-    expect(unit).toMatch(
-      new RegExp(`^ExecStart=\\S+ /opt/placement-center/${bin["placement-center"]} `, "m"),
-    );
+    expect(last).toContain(`ln -s /opt/placement-center/${bin["raft-node"]} /usr/local/bin/raft-node`);
+    expect(unit).toMatch(new RegExp(`^ExecStart=\\S+ /opt/placement-center/${bin["raft-node"]} `, "m"));
     const { version }: { version: string } = JSON.parse(readText("package.json"));
     for (const text of [dockerfile, compose, kubernetes, readText("deploy/README.md")]) {
       expect(new Set([...text.matchAll(/placement-center:(\d\S*)/g)].map(([, tag]) => tag))).toEqual(

@@ -125,9 +125,9 @@ export async function startGroup(count: number, spare = 0) {
 }
 
 /** Returns the leader once all nodes agree on it. */
-export async function leaderOf(
-  nodes: readonly EmbeddedNode<TextStateMachine>[],
-): Promise<EmbeddedNode<TextStateMachine>> {
+export async function leaderOf<M extends StateMachine>(
+  nodes: readonly EmbeddedNode<M>[],
+): Promise<EmbeddedNode<M>> {
   for (;;) {
     const known = await Promise.all(nodes.map(({ node }) => node.leaderKnown({ deadlineMs: 15_000 })));
     const leader = nodes.find(({ node }) => node.id === known[0] && node.isLeader);

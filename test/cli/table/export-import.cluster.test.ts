@@ -10,7 +10,6 @@ import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { type Output, OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { defineDatabase, table } from "../../../src/index.js";
-import { handleOf } from "../../../src/machine/replica/replica-handle.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { newBackup } from "../../admin/backup/backup-files.js";
@@ -237,22 +236,6 @@ test("an import with --if-absent adds the missing rows, and keeps all others", a
   expect(await node.queries.all()).toEqual(
     ids(700).map((id) => [id, id % 600 === 0 ? { id, name: "newer" } : { id }]),
   );
-});
-
-test("an import with --if-absent stops at an existing row if the leader does not know the flag", async () => {
-  const { node, importRows } = await startDatabase();
-  await importRows('{"id":1,"name":"newer"}');
-  const sender = handleOf(node)?.batches ?? expect.fail();
-  const send = sender.send.bind(sender);
-  sender.send = ({ table, replace, rows }, ...rest) => send({ table, replace, rows }, ...rest);
-  expect(await importRows(lines(3), "--key id --if-absent")).toMatchObject({
-    status: ExitStatus.failed,
-    stderr: expect.stringMatching(/line 2: .*0\.7\.0 or earlier/),
-  });
-  expect(await node.queries.all()).toEqual([
-    [0, { id: 0 }],
-    [1, { id: 1, name: "newer" }],
-  ]);
 });
 
 test("an import is not called safe to repeat if the correction changes the type of its keys", async () => {

@@ -436,7 +436,7 @@ describe("the known revision sent with each write", () => {
     async ({ reply, deadlineMs, writtenMs }) => {
       const { client, sent } = scriptedClient(inOrder("Exists", reply), { endpoints: "a:1,b:1" });
       await endOf(client.set("k", "v", { deadlineMs }));
-      const request = { revisionOnly: true, key: "-", consistency: "READ_CONSISTENCY_SERIALIZABLE" };
+      const request = { revisionOnly: true, consistency: "READ_CONSISTENCY_SERIALIZABLE" };
       expect(sent).toMatchObject([
         { method: "Exists", request },
         { method: "Set", atMs: writtenMs },

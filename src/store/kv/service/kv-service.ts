@@ -50,25 +50,25 @@ import {
 import { type IdentifiedStore, requireSameStore } from "./kv-store-id.js";
 import { type ResultOptions, type Returned, withResultMemory } from "./result-memory.js";
 
+/** The published declarations lack some of these members. */
+type UsedMember =
+  | "get"
+  | "exists"
+  | "read"
+  | "revision"
+  | "restoredRevisions"
+  | "history"
+  | "leases"
+  | "sessions"
+  | "commandFormats";
+
 /** The options of `kvRoutes`. */
 export interface KvRoutesOptions {
   readonly node: ProposingNode;
   readonly calls: LeaderCalls;
   /** `EmbedContext.formats`. It checks whether all members can read a command format that the state does not allow yet. */
   readonly formats?: Pick<CommandFormatMonitor, "require"> | undefined;
-  readonly machine: Pick<
-    KvStateMachine,
-    | "get"
-    | "exists"
-    | "read"
-    | "revision"
-    | "restoredRevisions"
-    | "history"
-    | "leases"
-    | "sessions"
-    | "commandFormats"
-  > &
-    IdentifiedStore;
+  readonly machine: Pick<KvStateMachine, UsedMember & keyof KvStateMachine> & IdentifiedStore;
   /** Default 1.5 MiB. */
   readonly maxValueBytes?: number | undefined;
   /** The maximum number of concurrent watches on this node. More are rejected with `inboxFull`. Default 10,000. */

@@ -70,7 +70,7 @@ test.each(["command", "query"] as const)(
   async (kind) => {
     const verdicts: ((isAllowed: boolean) => void)[] = [];
     let isHolding = true;
-    const authorize = ({ name }: { name: string }) =>
+    const authorize = ({ name }: { name: unknown }) =>
       !isHolding || name !== "take" || new Promise<boolean>((resolve) => verdicts.push(resolve));
     const { address } = await startCluster(1, {
       machine,
