@@ -193,13 +193,20 @@ async function flood(protocol: Protocol, kind: Flood): Promise<() => void> {
   };
 }
 
+/** On HTTP/1.1, the server may still be discarding the bodies of refused calls, which no charge shows. */
+async function measureAtRest(): Promise<Report> {
+  let [before, now] = [await ask("measure"), await ask("measure")];
+  while (now.usedBytes < before.usedBytes) [before, now] = [now, await ask("measure")];
+  return before;
+}
+
 async function expectBounded(disconnect: () => void): Promise<void> {
   // The server has received everything once its charge stops changing.
   for (let before = -1, now = 0; before !== now; now = (await ask("look")).chargedBytes) {
     before = now;
     expect(await sendAsPeer()).toBe(200);
   }
-  const { usedBytes, chargedBytes } = await ask("measure");
+  const { usedBytes, chargedBytes } = await measureAtRest();
   disconnect();
   await expect.poll(async () => (await ask("release")).chargedBytes, { interval: 5 }).toBe(0);
   const after = await ask("measure");
