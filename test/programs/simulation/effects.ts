@@ -88,9 +88,10 @@ export function tookEffect(effect: Effect): void {
 export async function missingEffects(
   effects: readonly string[],
   run: (seed: number) => Promise<{ readonly outcomes: ReadonlyMap<string, number> }>,
+  maxSeeds: number = MAX_SEEDS,
 ): Promise<readonly string[]> {
   let missing = effects;
-  for (let seed = 1; seed <= MAX_SEEDS && missing.length > 0; seed += 1) {
+  for (let seed = 1; seed <= maxSeeds && missing.length > 0; seed += 1) {
     const { outcomes } = await run(seed);
     missing = missing.filter((effect) => !outcomes.has(effect));
   }

@@ -9,7 +9,8 @@ import { oncePerSeed } from "../once-per-seed.js";
 import { OWN_PARTS_MUTANTS } from "./mutants.js";
 import { OWN_PARTS_EFFECTS, simulateOwnParts } from "./simulation.js";
 
-const SEEDS = Array.from({ length: 30 }, (_, at) => at + 1);
+/** The rarest effects occur under one seed in 12 to 24. */
+const SEEDS = Array.from({ length: 90 }, (_, at) => at + 1);
 const SCRIPT = fileURLToPath(new URL("../../../../scripts/simulate.mjs", import.meta.url));
 
 const runOf = oncePerSeed(simulateOwnParts);
@@ -20,7 +21,7 @@ test.each(SEEDS)("nodes keep their promises to a user's parts under the faults o
 });
 
 test("every fault and operation takes effect under some seed", async () => {
-  expect(await missingEffects(OWN_PARTS_EFFECTS, runOf)).toEqual([]);
+  expect(await missingEffects(OWN_PARTS_EFFECTS, runOf, SEEDS.length)).toEqual([]);
 });
 
 test("the seed determines the trace", async () => {
