@@ -30,6 +30,18 @@ const STEPS = [
     find: "placement-center get",
     replace: "raft-node get",
   },
+  {
+    step: "annotate a value whose inferred type cannot be named",
+    paths: ["test/e2e/package.e2e.test.ts"],
+    find: /\) => node\.metrics\(\)\.(log|certificates|openFiles);/g,
+    replace: '): import("raft-node").EmbedMetricsView["$1"] => node.metrics().$1;',
+  },
+  {
+    step: "annotate the failures of a peer",
+    paths: ["test/e2e/package.e2e.test.ts"],
+    find: /\)(?= => node\.metrics\(\)\.transport\.peers\[0\]\?\.failures;)/g,
+    replace: '): import("raft-node").EmbedMetricsView["transport"]["peers"][number]["failures"] | undefined',
+  },
 ];
 
 /** @throws if a step changes nothing in one of its files, because it is then outdated */

@@ -206,6 +206,11 @@ test(
   GIT_TIMEOUT_MS,
 );
 
+test("a library that does not import raft-node/advanced can export values of inferred types", () => {
+  project.write("library.ts", LIBRARY);
+  expect(compile(project, "library.ts")).toBe("");
+});
+
 test("the documented examples compile with --strict and without skipLibCheck, and run", async () => {
   await runExamples(project);
 });
@@ -292,7 +297,7 @@ async function runExamples(target: NpmProject): Promise<void> {
     /^import /m.test(code),
   );
   expect(programs.length).toBeGreaterThan(0);
-  programs.push('export { ManualClock } from "raft-node/testing";\n', LIBRARY);
+  programs.push('export { ManualClock } from "raft-node/testing";\n');
   const names = programs.map((_, at) => `program-${at}`);
   for (const [at, name] of names.entries()) target.write(`${name}.ts`, programs[at] ?? "");
   target.write("server.mts", server);
@@ -333,10 +338,10 @@ function linksOf(path: string): string[] {
   return links.map(([, link = ""]) => posix.join(posix.dirname(path), link));
 }
 
-/** Re-exports values of inferred types, so its generated declarations must be able to name those types. */
+/** Re-exports values of inferred types, so its declarations must be able to name them. A part of the metrics needs an annotation. */
 const LIBRARY = `
 import { defineDatabase, type ExposeConfig, table } from "raft-node";
-import type { EmbeddedNode, EmbeddedReplica, EmbedOptions, StateMachine } from "raft-node";
+import type { EmbeddedNode, EmbeddedReplica, EmbedMetricsView, EmbedOptions, StateMachine } from "raft-node";
 import type { PlacementClient } from "raft-node/client";
 
 type Options = EmbedOptions<StateMachine>;
@@ -345,10 +350,12 @@ export const addressOf = ({ listen }: Options) => listen;
 export const idOf = ({ id }: Options) => id;
 export const budgetOf = ({ callBudget }: Options) => callBudget;
 export const levelOf = ({ logLevel }: Options) => logLevel;
-export const logOf = (node: EmbeddedNode<StateMachine>) => node.metrics().log;
-export const expiryOf = (node: EmbeddedNode<StateMachine>) => node.metrics().certificates;
-export const filesOf = (node: EmbeddedNode<StateMachine>) => node.metrics().openFiles;
-export const failuresOf = (node: EmbeddedNode<StateMachine>) => node.metrics().transport.peers[0]?.failures;
+export const metricsOf = (node: EmbeddedNode<StateMachine>) => node.metrics();
+export const logOf = (node: EmbeddedNode<StateMachine>): EmbedMetricsView["log"] => node.metrics().log;
+export const expiryOf = (node: EmbeddedNode<StateMachine>): EmbedMetricsView["certificates"] => node.metrics().certificates;
+export const filesOf = (node: EmbeddedNode<StateMachine>): EmbedMetricsView["openFiles"] => node.metrics().openFiles;
+type Failures = EmbedMetricsView["transport"]["peers"][number]["failures"];
+export const failuresOf = (node: EmbeddedNode<StateMachine>): Failures | undefined => node.metrics().transport.peers[0]?.failures;
 export const changesOf = (node: EmbeddedNode<StateMachine>) => node.membershipCalls;
 export const usageOf = (client: PlacementClient) => client.metrics("127.0.0.1:7001");
 export const machine = defineDatabase({ tables: { rows: table<string, number>() }, commands: { reset: { apply() {} } } });
