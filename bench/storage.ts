@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { type Database, open, type RootDatabase } from "lmdb";
 import type { Entry } from "../src/gen/eraftpb_pb.js";
 import { newHardState, newNormalEntry } from "../src/raft/core/messages.js";
-import type { LogWrite } from "../src/raft/runtime/ports.js";
+import type { LogWrite } from "../src/raft/runtime/ports/log.js";
 import { LmdbStorage } from "../src/raft/storage/lmdb-storage.js";
 import { ENTRY_HEADER_BYTES } from "../src/raft/storage/log/records/record-codec.js";
 import { SnapshotFiles } from "../src/raft/storage/snapshots/snapshot-files.js";

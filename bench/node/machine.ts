@@ -1,11 +1,11 @@
 // A no-op state machine, so that only the rest of the node is measured. Its snapshot size is configurable.
 
+import type { SnapshotSink } from "../../src/raft/runtime/ports/snapshot-store.js";
 import type {
   Command,
-  SnapshotSink,
   StateMachine,
   StateMachineSnapshot,
-} from "../../src/raft/runtime/ports.js";
+} from "../../src/raft/runtime/ports/state-machine.js";
 
 const CHUNK = new Uint8Array(256 * 1024).map((_, at) => (at * 2_654_435_761) >>> 24);
 const RESULT = new Uint8Array(0);

@@ -3,7 +3,7 @@
 import { z } from "zod";
 import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
 import { MemoryStateMachine } from "../../src/raft/runtime/memory-state-machine.js";
-import type { StateMachine } from "../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js";
 import type { EmbedOptions } from "../../src/server/embed-options.js";
 import { embedRaftNode } from "../../src/server/embed-raft-node.js";
 import type { EmbedContext } from "../../src/server/embedded-node.js";

@@ -3,7 +3,7 @@
 import { z } from "zod";
 import { PlacementClient } from "../../src/client/store/client.js";
 import { defineDatabase, embedRaftNode, MemoryStateMachine, table } from "../../src/index.js";
-import type { StateMachine } from "../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { startRaftHost } from "../../src/server/host/start-raft-host.js";
 import { startPlacementCenter } from "../../src/store/server.js";

@@ -2,7 +2,9 @@
 // replicates commands, and `MoveIn` leads a state from the second to the first.
 
 import type { LogIndex } from "../raft/core/types.js";
-import type { Clock, Command, CommandFormats, Logger, StateMachine } from "../raft/runtime/ports.js";
+import type { Command, CommandFormats, StateMachine } from "../raft/runtime/ports/state-machine.js";
+import type { Clock } from "../util/clock.js";
+import type { Logger } from "../util/logger.js";
 import type { MachineEntry } from "./ledger/entry-format.js";
 import type { Machine } from "./machine.js";
 import type { CommandMetrics } from "./metrics/command-metrics.js";

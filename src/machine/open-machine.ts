@@ -1,9 +1,9 @@
 // Opens the state of a machine with the engine that its definition needs.
 
 import { resolve } from "node:path";
-import type { Logger } from "../raft/runtime/ports.js";
 import { safeLogger } from "../raft/runtime/safe-logger.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
+import type { Logger } from "../util/logger.js";
 import { systemClock } from "../util/system-clock.js";
 import { CommandEngine } from "./command-machines/command-engine.js";
 import { discardDrafts } from "./command-machines/migration/draft.js";

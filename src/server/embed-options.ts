@@ -2,7 +2,7 @@
 
 import type { Machine } from "../machine/machine.js";
 import type { TypedStateMachine } from "../machine/typed-state-machine.js";
-import type { StateMachine } from "../raft/runtime/ports.js";
+import type { StateMachine } from "../raft/runtime/ports/state-machine.js";
 import type { GatewayPaths } from "../rpc/protocols/json-gateway.js";
 import { GROUP_OPTION_NAMES, type GroupOptions, type SoleGroupOptions } from "./group/group-options.js";
 import type { MachineGroupOptions } from "./group/machine-group.js";

@@ -6,7 +6,6 @@ import { plainOptions } from "../raft/core/plain-options.js";
 import type { NodeId } from "../raft/core/types.js";
 import type { Forwarding } from "../raft/routing/leader-router.js";
 import type { ComparisonOptions } from "../raft/runtime/options.js";
-import type { Logger } from "../raft/runtime/ports.js";
 import type { CompactionOptions } from "../raft/runtime/snapshots/snapshotting.js";
 import type { SpaceLimits } from "../raft/storage/space-guard.js";
 import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../rpc/dialing/address.js";
@@ -30,6 +29,7 @@ import {
 import type { AccessOptions } from "../server/security/access-options.js";
 import type { TlsOptions } from "../server/security/tls.js";
 import type { LogLevelControl } from "../server/services/admin-service.js";
+import type { Logger } from "../util/logger.js";
 import { shown } from "../util/shown.js";
 import type { AutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { DEFAULT_HISTORY_LIMITS } from "./kv/history/kv-history.js";

@@ -4,8 +4,8 @@
 import type { KvMember, KvMemberProfile } from "../gen/records/store_pb.js";
 import type { NodeId } from "../raft/core/types.js";
 import { isMember, isVoter } from "../raft/runtime/membership/membership.js";
-import type { Clock } from "../raft/runtime/ports.js";
 import type { RaftGroup } from "../server/embedded-node.js";
+import type { Clock } from "../util/clock.js";
 import { encodeMemberChange } from "./kv/commands/kv-command.js";
 import { formatWith, hasFeature } from "./kv/kv-formats.js";
 import type { KvStateMachine } from "./kv/kv-state-machine.js";

@@ -1,6 +1,6 @@
 // A clock that advances only when a test advances it.
 
-import type { Cancel, Clock } from "../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../util/clock.js";
 import { drainMicrotasks } from "./time/microtasks.js";
 
 interface Timer {

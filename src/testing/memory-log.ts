@@ -1,5 +1,7 @@
 // An in-memory DurableLog. It keeps written and durable data apart, so a test can delay writes, fail them, or crash between the two.
 
+import type { Snapshot } from "../gen/eraftpb_pb.js";
+import type { MembershipRecord } from "../gen/records/raft_pb.js";
 import { StorageError } from "../raft/core/errors.js";
 import { MemoryStorage } from "../raft/core/log/memory-storage.js";
 import type { Storage } from "../raft/core/log/storage.js";
@@ -7,8 +9,9 @@ import { newSnapshot } from "../raft/core/messages.js";
 import type { LogIndex } from "../raft/core/types.js";
 import { bootstrapRecord, type InitialMember } from "../raft/runtime/bootstrap/initialize.js";
 import { NO_MEMBERSHIP, toRecord } from "../raft/runtime/membership/membership.js";
-import type { Clock, DurableLog, LogWrite, MembershipRecord, Snapshot } from "../raft/runtime/ports.js";
+import type { DurableLog, LogWrite } from "../raft/runtime/ports/log.js";
 import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";
+import type { Clock } from "../util/clock.js";
 import { systemClock } from "../util/system-clock.js";
 
 /** The options of `MemoryLog`. */

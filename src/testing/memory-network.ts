@@ -5,7 +5,9 @@ import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Message, MessageSchema, MessageType } from "../gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../gen/records/raft_pb.js";
 import type { NodeId } from "../raft/core/types.js";
-import type { Clock, PeerInbox, PeerTransport, SnapshotStore } from "../raft/runtime/ports.js";
+import type { SnapshotStore } from "../raft/runtime/ports/snapshot-store.js";
+import type { PeerInbox, PeerTransport } from "../raft/runtime/ports/transport.js";
+import type { Clock } from "../util/clock.js";
 import { Partitions } from "./partitions.js";
 
 interface Station {

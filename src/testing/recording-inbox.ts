@@ -1,7 +1,8 @@
 // A PeerInbox that records what a transport delivers and reports.
 
+import type { Message } from "../gen/eraftpb_pb.js";
 import type { NodeId } from "../raft/core/types.js";
-import type { Message, PeerInbox } from "../raft/runtime/ports.js";
+import type { PeerInbox } from "../raft/runtime/ports/transport.js";
 import { systemClock } from "../util/system-clock.js";
 
 const DEFAULT_TIMEOUT_MS = 20_000;

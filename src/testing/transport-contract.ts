@@ -13,7 +13,8 @@ import {
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../gen/records/raft_pb.js";
 import { newConfState, newMessage, newNormalEntry } from "../raft/core/messages.js";
 import type { NodeId } from "../raft/core/types.js";
-import type { PeerInbox, PeerTransport, SnapshotStore } from "../raft/runtime/ports.js";
+import type { SnapshotStore } from "../raft/runtime/ports/snapshot-store.js";
+import type { PeerInbox, PeerTransport } from "../raft/runtime/ports/transport.js";
 import type { ContractCase } from "./contract-case.js";
 import { MemorySnapshots } from "./memory-snapshots.js";
 import { RecordingInbox } from "./recording-inbox.js";

@@ -7,9 +7,9 @@ import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { clientDialer } from "../../src/client/client-dialer.js";
 import { KvService } from "../../src/gen/service_pb.js";
-import type { Clock } from "../../src/raft/runtime/ports.js";
 import { REPORTS_PROGRESS } from "../../src/rpc/dialing/peer-dialer.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import type { Clock } from "../../src/util/clock.js";
 import { systemClock } from "../../src/util/system-clock.js";
 import { serve } from "../support/calls.js";
 

@@ -6,7 +6,9 @@ import { formatWith, NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js"
 import { createReplica, type Machine, openMachine, type ReplicaPort } from "../../src/machine/index.js";
 import { decodeEntry } from "../../src/machine/ledger/entry-format.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
-import type { Clock, Logger, StateMachine } from "../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js";
+import type { Clock } from "../../src/util/clock.js";
+import type { Logger } from "../../src/util/logger.js";
 import type { WorkClock } from "../../src/util/work.js";
 
 /** Time jumps to each timer as soon as nothing else is left to do. */

@@ -16,7 +16,7 @@ import {
 import { DATABASE_VERSION } from "../../src/machine/formats.js";
 import { MACHINE_FILE } from "../../src/machine/state/record-store.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
-import type { Logger } from "../../src/raft/runtime/ports.js";
+import type { Logger } from "../../src/util/logger.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import {
   asDatabase,

@@ -7,7 +7,7 @@ import { createServer } from "node:net";
 import { basename, join } from "node:path";
 import { build } from "esbuild";
 import { describe, expect, test } from "vitest";
-import type { Command } from "../../src/raft/runtime/ports.js";
+import type { Command } from "../../src/raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { ListenError } from "../../src/rpc/listeners/listen.js";
 import type { EmbedOptions } from "../../src/server/embed-options.js";

@@ -2,7 +2,6 @@
 // only when a test moves it.
 
 import { createRouterTransport, type Transport } from "@connectrpc/connect";
-import type { Cancel, Clock } from "../../src/raft/runtime/ports.js";
 import { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { LeaderCalls } from "../../src/server/services/leader/leader-calls.js";
 import { membershipCalls } from "../../src/server/services/membership/membership-calls.js";
@@ -17,6 +16,7 @@ import { kvRoutes } from "../../src/store/kv/service/kv-service.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { MemoryNetwork } from "../../src/testing/memory-network.js";
 import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
+import type { Cancel, Clock } from "../../src/util/clock.js";
 import { bootstrapMembership } from "../support/node-harness.js";
 import { MemoryLog } from "../support/node-log.js";
 import { temporaryFolder } from "../support/temporary-folder.js";

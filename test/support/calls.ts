@@ -5,7 +5,7 @@ import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect
 import { onTestFinished } from "vitest";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
-import type { StateMachine } from "../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js";
 import { listenHttp2 } from "../../src/raft/transport/listeners.js";
 import { formatAddress } from "../../src/rpc/dialing/address.js";
 import type { EmbeddedNode } from "../../src/server/embedded-node.js";

@@ -1,6 +1,6 @@
 // An event loop on simulated time. As in Node.js, timers run between the turns, so synchronous work delays them.
 
-import type { Cancel, Clock } from "../../src/raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../src/util/clock.js";
 import { afterMicrotasks } from "../../src/util/microtask.js";
 
 interface Timer {

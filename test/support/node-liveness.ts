@@ -1,7 +1,8 @@
 // A fake of process liveness that all nodes of a test share.
 
 import type { NodeId } from "../../src/raft/core/types.js";
-import type { Cancel, PeerLiveness } from "../../src/raft/runtime/ports.js";
+import type { PeerLiveness } from "../../src/raft/runtime/ports/transport.js";
+import type { Cancel } from "../../src/util/clock.js";
 
 /** Returns the view of one node. A process gets no liveness information about itself. */
 export function seenBy(self: NodeId, liveness: PeerLiveness): PeerLiveness {

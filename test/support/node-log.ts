@@ -1,13 +1,9 @@
 // The in-memory log of `raft-node/testing`, with free space that a test controls.
 
-import type {
-  Cancel,
-  Clock,
-  MembershipRecord,
-  SpaceState,
-  SpaceWatch,
-} from "../../src/raft/runtime/ports.js";
+import type { MembershipRecord } from "../../src/gen/records/raft_pb.js";
+import type { SpaceState, SpaceWatch } from "../../src/raft/runtime/ports/log.js";
 import { type MemoryLogOptions, MemoryLog as PlainLog } from "../../src/testing/memory-log.js";
+import type { Cancel, Clock } from "../../src/util/clock.js";
 
 /** Free space as the test reports it. */
 export class MemorySpace implements SpaceWatch {

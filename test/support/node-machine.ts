@@ -6,7 +6,7 @@ import type {
   StateContents,
   StateMachine,
   StateMachineSnapshot,
-} from "../../src/raft/runtime/ports.js";
+} from "../../src/raft/runtime/ports/state-machine.js";
 
 export const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);

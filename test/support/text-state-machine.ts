@@ -1,7 +1,11 @@
 // A minimal state machine that stands in for an embedder's.
 
 import { BOOTSTRAP_INDEX } from "../../src/raft/runtime/membership/membership.js";
-import type { Command, StateMachine, StateMachineSnapshot } from "../../src/raft/runtime/ports.js";
+import type {
+  Command,
+  StateMachine,
+  StateMachineSnapshot,
+} from "../../src/raft/runtime/ports/state-machine.js";
 
 /** Concatenates all commands. Nothing is persisted, so the text is rebuilt from the log after a restart. */
 export class TextStateMachine implements StateMachine {

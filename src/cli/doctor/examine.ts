@@ -2,7 +2,7 @@
 
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import type { Clock } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 

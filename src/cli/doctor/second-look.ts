@@ -9,7 +9,7 @@ import {
 } from "../../admin/diagnosis/lag.js";
 import { hasResponded, type NodeResult } from "../../admin/diagnosis/node-result.js";
 import type { GroupId, LogIndex } from "../../raft/core/types.js";
-import type { Clock } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 
 /** The responses of nodes with one group, or of nodes with many. */

@@ -2,7 +2,7 @@
 
 import { encodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import { messageOf } from "../../util/thrown.js";
 import { MAX_MESSAGE_LENGTH, RuntimeLimitExceeded } from "../errors.js";
 import { hasFeature } from "../formats.js";

@@ -1,6 +1,7 @@
 // Logs the handlers, backfills and queries that have blocked this node's thread, and remembers them for `doctor`.
 
-import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 
 /** Half of the default election timeout. */
 const SLOW_MS = 500;

@@ -1,6 +1,6 @@
 // Warns of a likely mistake in the user's code, which may recur for every row.
 
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 
 export type Warn = (fields: object, message: string) => void;
 

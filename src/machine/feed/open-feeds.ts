@@ -2,7 +2,7 @@
 // wait. They wait only for a consumer that asks for a change, and only while no call is in danger of failing.
 
 import type { LogIndex } from "../../raft/core/types.js";
-import type { Cancel } from "../../raft/runtime/ports.js";
+import type { Cancel } from "../../util/clock.js";
 import { Lane, type WorkClock } from "../../util/lane.js";
 import type { ChangeHistory } from "./change-history.js";
 

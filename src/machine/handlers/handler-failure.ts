@@ -2,7 +2,7 @@
 
 import { messageWithPath, pathOfCulprit } from "../../protocol/values/value-path.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import { MAX_MESSAGE_LENGTH } from "../errors.js";
 import { explanationOfKey } from "./invalid-key.js";
 

@@ -1,6 +1,6 @@
 // The time by which leases expire. It never runs faster than the node's clock, and it skips stalls of the process.
 
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 
 export const TICK_MS = 100;
 /** A lease expires this long after its deadline. It covers renewals that wait in a socket, and shared confirmations. */

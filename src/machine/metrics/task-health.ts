@@ -1,6 +1,6 @@
 // Remembers which `whileLeader` tasks of a replica are failing, for `doctor` and the metrics.
 
-import type { Clock } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
 
 /** A restarted task has recovered when it has run for twice as long as before its failure, within these bounds. */
 const MIN_RECOVERY_MS = 10_000;

@@ -3,7 +3,7 @@
 // A state that `previous` has written moves in only when the leader has found that every member runs the database. A new group
 // can begin as a database at the request of any member, because a member whose release has deleted `previous` could apply nothing else.
 
-import type { AppendPosition } from "../../raft/runtime/ports.js";
+import type { AppendPosition } from "../../raft/runtime/ports/state-machine.js";
 import { encodeBeginning, makesDatabase, notYetDatabase } from "../database/requests/proposals.js";
 import type { Engine } from "../engine.js";
 import { decodeEntry } from "../ledger/entry-format.js";

@@ -2,7 +2,12 @@
 // with the one that replicates writes from then on. The members agree on that entry as on a last version of `previous`.
 
 import type { LogIndex } from "../../raft/core/types.js";
-import type { AppendPosition, Command, CommandFormats, FormatProposer } from "../../raft/runtime/ports.js";
+import type {
+  AppendPosition,
+  Command,
+  CommandFormats,
+  FormatProposer,
+} from "../../raft/runtime/ports/state-machine.js";
 import { CommandEngine } from "../command-machines/command-engine.js";
 import { VersionedState } from "../command-machines/versioned-state.js";
 import { Database } from "../database/database.js";

@@ -1,6 +1,6 @@
 // Keeps the record of the program that a replica's state needs, in its folder and in its snapshots.
 
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import { hasFeature } from "../formats.js";
 import { Ledger } from "../ledger/ledger.js";
 import type { Machine } from "../machine.js";

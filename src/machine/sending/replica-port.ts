@@ -4,8 +4,9 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
 import type { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { Clock, Logger } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 
 /** What another member of the group reports about itself. */
 export interface MemberReport {

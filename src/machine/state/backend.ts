@@ -2,7 +2,7 @@
 
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateFailure } from "../../raft/runtime/health/state-failure.js";
-import type { StateContents, StateOwner } from "../../raft/runtime/ports.js";
+import type { StateContents, StateOwner } from "../../raft/runtime/ports/state-machine.js";
 import type { Work, WorkClock } from "../../util/work.js";
 import type { ChangeHistory } from "../feed/change-history.js";
 import type { Budget } from "../handlers/budget.js";

@@ -3,7 +3,7 @@
 
 import { isObject } from "../../protocol/values/object-kinds.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
-import type { ContentRecord, StateContents } from "../../raft/runtime/ports.js";
+import type { ContentRecord, StateContents } from "../../raft/runtime/ports/state-machine.js";
 import { hash32 } from "../../util/hash32.js";
 import { RecordKind } from "../records.js";
 import { decodeKey } from "../tables/table-keys.js";

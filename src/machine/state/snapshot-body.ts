@@ -2,7 +2,7 @@
 
 import { constants } from "node:buffer";
 import { StringDecoder } from "node:string_decoder";
-import type { SnapshotSink } from "../../raft/runtime/ports.js";
+import type { SnapshotSink } from "../../raft/runtime/ports/snapshot-store.js";
 import { runInBackground, type Work, type WorkClock } from "../../util/work.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
 

@@ -1,10 +1,10 @@
 // Limits the bytes of the commands that a process has accepted and not finished. A command keeps its encoded input until then, wherever
 // it waits, so limits on their number alone would let a burst of large ones fill the heap.
 
+import type { Cancel } from "../../util/clock.js";
 import { heapLimitBytes } from "../../util/heap.js";
 import type { RaftNodeError } from "../runtime/errors.js";
 import { DEFAULT_LIMITS } from "../runtime/options.js";
-import type { Cancel } from "../runtime/ports.js";
 import { overloaded } from "../runtime/requests/request-errors.js";
 
 const MIB = 1024 * 1024;

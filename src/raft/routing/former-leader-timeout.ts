@@ -1,8 +1,8 @@
 // Limits the wait for forwarded calls once another node has become the leader. A former leader that is alive soon reports their
 // outcome, but one that is frozen or partitioned would keep them waiting for seconds.
 
+import type { Cancel, Clock } from "../../util/clock.js";
 import { Bag } from "../../util/ring-map.js";
-import type { Cancel, Clock } from "../runtime/ports.js";
 import type { NodeEvents } from "../runtime/status/events.js";
 import { LeaderError } from "./errors.js";
 

@@ -1,12 +1,12 @@
 // Limits the commands that a process has in flight to one leader. The others wait here, in order, where their deadlines are known and a
 // failure is certain. In a full stream they would wait unseen, and time out with an unknown outcome.
 
+import type { Clock } from "../../util/clock.js";
 import { RingMap } from "../../util/ring-map.js";
 import { tryAsync } from "../../util/try-async.js";
 import type { NodeId } from "../core/types.js";
 import { type Call, type CallHooks, Calls } from "../runtime/calls/calls.js";
 import { DeadlineMargin } from "../runtime/calls/deadline-margin.js";
-import type { Clock } from "../runtime/ports.js";
 import { overloaded, tooManyWaiting } from "../runtime/requests/request-errors.js";
 import type { RoutedRequest } from "./request.js";
 

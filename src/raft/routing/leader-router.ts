@@ -6,12 +6,12 @@
 // its caller demands. RPCs, the embedding program and the test cluster all use the router, and each brings its own way to reach a
 // node.
 
+import type { Cancel, Clock } from "../../util/clock.js";
 import { Lane } from "../../util/lane.js";
 import { tryAsync } from "../../util/try-async.js";
 import { defined } from "../core/defined.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import { RaftNodeError } from "../runtime/errors.js";
-import type { Cancel, Clock } from "../runtime/ports.js";
 import type { ReadIndexOptions } from "../runtime/requests/reads.js";
 import { quarantined, stateLost } from "../runtime/requests/request-errors.js";
 import type { NodeEvents } from "../runtime/status/events.js";

@@ -1,13 +1,13 @@
 // One read or write on its way through the router: its deadline, its cancellation, and what its attempts have shown.
 
 import type { CallEnding } from "../../util/call-ending.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { mayBeTimeout } from "../runtime/calls/caller-timeout.js";
 import type { CallOptions } from "../runtime/calls/calls.js";
 import { factsOf } from "../runtime/error-facts.js";
 import { invalid, RaftNodeError } from "../runtime/errors.js";
 import { Attempts, type Failure, outcomeOfAttempt, REASONS } from "../runtime/outcomes.js";
-import type { Cancel, Clock } from "../runtime/ports.js";
 import { LeaderError, ServiceError } from "./errors.js";
 
 /** The default and maximum deadlines of calls. */

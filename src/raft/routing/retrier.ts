@@ -1,12 +1,12 @@
 // Retries the reads and writes that a node routes to its leader. Between attempts, a request waits for a leader, up to its deadline.
 
 import { type Backoff, backoffMs } from "../../util/backoff.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { tryAsync } from "../../util/try-async.js";
 import { withFacts } from "../runtime/error-facts.js";
 import { RaftNodeError } from "../runtime/errors.js";
 import type { Failure } from "../runtime/outcomes.js";
-import type { Cancel, Clock } from "../runtime/ports.js";
 import type { NodeEvents } from "../runtime/status/events.js";
 import { ShuttingDown } from "./errors.js";
 import type { RoutedRequest } from "./request.js";

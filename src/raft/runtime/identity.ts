@@ -4,7 +4,8 @@
 import type { NodeId } from "../core/types.js";
 import { adviceOf, remedy } from "../remedies/remedy.js";
 import { invalid } from "./errors.js";
-import type { DurableLog, StateMachine, StateOwner } from "./ports.js";
+import type { DurableLog } from "./ports/log.js";
+import type { StateMachine, StateOwner } from "./ports/state-machine.js";
 
 export interface StartingNode {
   readonly id: NodeId;

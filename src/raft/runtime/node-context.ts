@@ -1,9 +1,11 @@
 // The interface that a node offers to its parts: its current state, and ways to schedule a cycle or fail the node.
 
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import type { NodeId, Term } from "../core/types.js";
 import type { Calls } from "./calls/calls.js";
 import type { NodeMetrics } from "./metrics.js";
-import type { Clock, Logger, SpaceState } from "./ports.js";
+import type { SpaceState } from "./ports/log.js";
 
 export interface NodeContext {
   readonly calls: Calls;

@@ -1,7 +1,7 @@
 // Wraps the application's logger so that its failures cannot harm the node, and errors do not serialize to `{}` in JSON.
 
+import type { Logger } from "../../util/logger.js";
 import { toJson } from "../core/json-view.js";
-import type { Logger } from "./ports.js";
 
 export function safeLogger(logger: Logger): Logger {
   const log =

@@ -1,6 +1,8 @@
 // A node's options after validation, with the defaults filled in.
 
 import { randomInt as cryptoRandomInt } from "node:crypto";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import { systemClock } from "../../util/system-clock.js";
 import type { Config } from "../core/config.js";
 import { maxOf, minOf } from "../core/types.js";
@@ -13,7 +15,6 @@ import {
   type RaftNodeOptions,
   raftConfig,
 } from "./options.js";
-import type { Clock, Logger } from "./ports.js";
 import { safeLogger } from "./safe-logger.js";
 
 export interface NodeSettings {

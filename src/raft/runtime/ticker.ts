@@ -1,7 +1,7 @@
 // Converts real time into Raft ticks. After the event loop stalls, most overdue ticks are skipped: the heartbeats that arrived
 // meanwhile are still unread, and a burst of ticks would cause a needless election. Skipping ticks can only delay an election.
 
-import type { Cancel, Clock } from "./ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 
 export interface TickerOptions {
   readonly clock: Clock;

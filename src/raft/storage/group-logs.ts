@@ -9,7 +9,7 @@ import {
 } from "../../gen/records/raft_pb.js";
 import { newHardState } from "../core/messages.js";
 import type { GroupId, NodeId } from "../core/types.js";
-import type { SpaceState } from "../runtime/ports.js";
+import type { SpaceState } from "../runtime/ports/log.js";
 import { GroupLog, type GroupLogOptions } from "./group-log.js";
 import { type LogChange, NO_LOG } from "./log/batch-plan.js";
 import { GroupWriter } from "./log/group-writer.js";

@@ -7,7 +7,7 @@ import { withGivenId } from "../core/input/given-id.js";
 import { wrongType } from "../core/input/values.js";
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId } from "../core/types.js";
-import type { DurableLog, LogWrite, SpaceWatch } from "../runtime/ports.js";
+import type { DurableLog, LogWrite, SpaceWatch } from "../runtime/ports/log.js";
 import type { GroupLog, GroupLogOptions, GroupLogStats } from "./group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "./group-logs.js";
 import type { LogIdentity } from "./log/records/record-values.js";

@@ -3,9 +3,10 @@
 
 import type { StatsFs } from "node:fs";
 import { statfs } from "node:fs/promises";
+import type { Cancel } from "../../util/clock.js";
 import { shown } from "../../util/shown.js";
 import { defined } from "../core/defined.js";
-import type { Cancel, SpaceState, SpaceWatch } from "../runtime/ports.js";
+import type { SpaceState, SpaceWatch } from "../runtime/ports/log.js";
 
 const MIB = 1024 ** 2;
 

@@ -16,8 +16,9 @@ import {
 } from "../../gen/service_pb.js";
 import type { MessageHandler } from "../../rpc/calls/route-table.js";
 import { callErrorOf } from "../../rpc/wire/call-error.js";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import type { NodeId } from "../core/types.js";
-import type { Clock, Logger } from "../runtime/ports.js";
 import { CLUSTER_HEADER } from "./headers.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
 import type { Sender } from "./peers/admission.js";

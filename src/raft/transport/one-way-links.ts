@@ -1,7 +1,8 @@
 // Finds the peers whose requests keep arriving although they count as lost, which means that this process cannot reach them.
 
+import type { Clock } from "../../util/clock.js";
 import type { NodeId } from "../core/types.js";
-import type { Clock, PeerLiveness } from "../runtime/ports.js";
+import type { PeerLiveness } from "../runtime/ports/transport.js";
 
 /** A peer that has just started responds sooner than this many election timeouts after its first request. */
 const ONE_WAY_TIMEOUTS = 2;

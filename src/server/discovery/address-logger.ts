@@ -1,8 +1,8 @@
 // Adds addresses to the log lines of a node with `addresses`, because the random ids of its peers mean little to people.
 
 import { type NodeAddresses, withAddresses } from "../../protocol/node-addresses.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { Logger } from "../../util/logger.js";
 
 /** Maps each field that holds the ids of nodes to the field that gets their addresses. */
 const ADDRESS_FIELDS: ReadonlyMap<string, string> = new Map([

@@ -7,9 +7,9 @@ import { MAX_MEMBERS } from "../../raft/runtime/bootstrap/initialize.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { isMember, type Membership, memberIds } from "../../raft/runtime/membership/membership.js";
 import { type MembershipStep, refused } from "../../raft/runtime/membership/membership-change.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { notLeader } from "../../raft/runtime/requests/request-errors.js";
+import type { Logger } from "../../util/logger.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { MemberAddress } from "../services/membership/reachability.js";
 

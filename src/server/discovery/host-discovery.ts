@@ -2,7 +2,7 @@
 
 import { rm } from "node:fs/promises";
 import { parseRecords } from "../../protocol/folder-records.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { Sender } from "../../raft/transport/peers/admission.js";
 import { SenderChecks } from "../../raft/transport/peers/sender-checks.js";
 import type { Routes } from "../../rpc/calls/routing.js";

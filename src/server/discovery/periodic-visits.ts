@@ -1,6 +1,6 @@
 // Calls some addresses at intervals. It does not wait for the calls, so a slow one delays neither the others nor discovery's loop.
 
-import type { Clock } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
 import type { Sighting, Visit } from "./ports.js";
 
 export class PeriodicVisits {

@@ -2,7 +2,7 @@
 // otherwise form a cluster of its own.
 
 import type { NodeDescription } from "../../gen/service_pb.js";
-import type { Clock } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { DiscoveringNode, Visit } from "./ports.js";
 

@@ -5,7 +5,8 @@
 // may have a twin. A cluster of several voters keeps serving.
 
 import type { NodeDescription } from "../../gen/service_pb.js";
-import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { TWIN_WARNING } from "../process/peers/twin-warning.js";
 import { PeriodicVisits } from "./periodic-visits.js";

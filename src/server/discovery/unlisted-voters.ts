@@ -5,7 +5,8 @@
 
 import type { NodeId } from "../../raft/core/types.js";
 import { isVoter } from "../../raft/runtime/membership/membership.js";
-import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { MemberAddress } from "../services/membership/reachability.js";
 import { unlistedVoterWarning } from "./advice.js";

@@ -1,7 +1,8 @@
 // Publishes what a node waits for, in its status and in its log. Only a long wait is a warning, because nodes start at different
 // times.
 
-import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import { SLOW_LEARNER_WARNING } from "./advice.js";
 import type { DiscoveringNode, Wait } from "./ports.js";
 

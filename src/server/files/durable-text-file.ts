@@ -2,9 +2,9 @@
 
 import { open, readFile, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
-import type { Logger } from "../../raft/runtime/ports.js";
 import { syncFolder } from "../../raft/storage/storage-files.js";
 import { flushHandle } from "../../util/flush-handle.js";
+import type { Logger } from "../../util/logger.js";
 
 export class DurableTextFile {
   #pending: (() => string) | undefined;

@@ -1,6 +1,6 @@
 // Checks files for changes at an interval and on demand, one check at a time.
 
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 
 export class Reloader {
   readonly #stop: Cancel;

@@ -2,7 +2,7 @@
 
 import { createHash } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
-import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
+import { type Snapshot, SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../gen/records/raft_pb.js";
 import type { EntryId } from "../../raft/core/log/raft-log.js";
 import { newConfState, newHardState } from "../../raft/core/messages.js";
@@ -10,7 +10,8 @@ import { type GroupId, maxOf } from "../../raft/core/types.js";
 import { awaitsInitialState, bootstrapIdOf } from "../../raft/runtime/bootstrap/bootstrap-id.js";
 import { bootstrapRecord, bootstrapSnapshot } from "../../raft/runtime/bootstrap/initialize.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../raft/runtime/membership/membership.js";
-import type { DurableLog, Snapshot, SnapshotSink, SnapshotStore } from "../../raft/runtime/ports.js";
+import type { DurableLog } from "../../raft/runtime/ports/log.js";
+import type { SnapshotSink, SnapshotStore } from "../../raft/runtime/ports/snapshot-store.js";
 import type { GroupBootstrap, SnapshotBody } from "./group-startup.js";
 
 const BEGINNING = { index: BOOTSTRAP_INDEX, term: BOOTSTRAP_TERM, currentTerm: BOOTSTRAP_TERM };

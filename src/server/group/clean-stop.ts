@@ -2,8 +2,9 @@
 
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { ProgressStatus } from "../../raft/core/status.js";
-import type { Clock, StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import type { PoisonGuard } from "./poison/poison-guard.js";
 

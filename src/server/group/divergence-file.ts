@@ -4,9 +4,9 @@ import { existsSync } from "node:fs";
 import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { DivergenceStore } from "../../raft/runtime/options.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import type { Divergence } from "../../raft/runtime/status/status.js";
 import { isMissing } from "../../raft/storage/storage-files.js";
+import type { Logger } from "../../util/logger.js";
 import { SerialQueue } from "../../util/serial-queue.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 

@@ -1,7 +1,7 @@
 // The metrics of a group and its process, as an object and as the `/metrics` page.
 
 import { withJson } from "../../raft/core/json-view.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { DEFAULT_SPACE_LIMITS } from "../../raft/storage/space-guard.js";
 import type { EmbedContext, EmbedMetricsView } from "../embedded-node.js";

@@ -5,7 +5,7 @@ import type { Forwarding } from "../../raft/routing/leader-router.js";
 import type { LocalClient } from "../../raft/routing/local-client.js";
 import type { CallBudgetLimits } from "../../raft/routing/request.js";
 import type { ComparisonOptions, NodeLimits, RaftOptions } from "../../raft/runtime/options.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
 import type { EmbedContext, RaftGroup } from "../embedded-node.js";
 import type { DatabaseMonitor } from "../monitoring/database-monitor.js";

@@ -2,8 +2,9 @@
 
 import type { GroupId, LogIndex, Term } from "../../raft/core/types.js";
 import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
-import type { Logger, StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { Cleanup } from "../../util/cleanup.js";
+import type { Logger } from "../../util/logger.js";
 import type { HostProcess } from "../process/host-process.js";
 import type { GroupSettings } from "./group-options.js";
 

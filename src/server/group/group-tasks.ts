@@ -3,8 +3,10 @@
 import type { TaskHealth } from "../../machine/metrics/task-health.js";
 import { whileLeader } from "../../machine/replica/while-leader.js";
 import type { LocalClient } from "../../raft/routing/local-client.js";
-import type { Clock, Logger, StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import type { RaftGroup } from "../embedded-node.js";
 
 interface TaskServices {

@@ -2,7 +2,7 @@
 
 import type { Machine } from "../../machine/machine.js";
 import { CONVERSIONS, IMPLICIT_METHODS, isReservedName } from "../../protocol/typed/reserved-names.js";
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import type { Exposure } from "../services/exposed/exposure.js";
 
 export function warnOfCollidingNames(machine: Machine, exposure: Exposure | undefined, logger: Logger): void {

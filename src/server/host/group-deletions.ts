@@ -5,7 +5,7 @@ import { create } from "@bufbuild/protobuf";
 import { type GroupDeletion, GroupDeletionSchema } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { invalid } from "../../raft/runtime/errors.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { delay } from "../../util/delay.js";
 import type { HostProcess } from "../process/host-process.js";
 import type { MemberList } from "../process/node-options.js";

@@ -5,7 +5,7 @@ import { create } from "@bufbuild/protobuf";
 import { type NodeGroups, NodeGroupsSchema } from "../../gen/service_pb.js";
 import { type NodeId, sortedIds } from "../../raft/core/types.js";
 import { memberIds } from "../../raft/runtime/membership/membership.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import type { Cancel } from "../../util/clock.js";
 import type { HostProcess } from "../process/host-process.js";

@@ -3,7 +3,7 @@
 import type { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { RaftGroup, RunningProcess } from "../embedded-node.js";
 import type { GroupOptions } from "../group/group-options.js";
 import type { SnapshotBody } from "../group/group-startup.js";

@@ -1,8 +1,8 @@
 // Serves the operator pages and probes on both listeners, next to the Connect routes.
 
 import type { ServiceError } from "../../raft/routing/errors.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/calls/node-handler.js";
+import type { Logger } from "../../util/logger.js";
 import {
   OPERATOR_PATHS,
   type OperatorPagesOptions,

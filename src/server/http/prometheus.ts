@@ -3,7 +3,7 @@
 
 import { differs } from "../../raft/runtime/comparison/standing.js";
 import type { NodeMetricsView } from "../../raft/runtime/metrics.js";
-import type { SpaceState } from "../../raft/runtime/ports.js";
+import type { SpaceState } from "../../raft/runtime/ports/log.js";
 import type { NodeStatus, Stuck } from "../../raft/runtime/status/status.js";
 import type { LogFileStats } from "../../raft/storage/log/log-file.js";
 import type { PeerMetricsView, ReceivedMetricsView } from "../../raft/transport/transport-metrics.js";

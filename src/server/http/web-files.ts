@@ -3,9 +3,9 @@
 import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { gzip } from "node:zlib";
-import type { Logger } from "../../raft/runtime/ports.js";
 import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/calls/node-handler.js";
 import { describeError } from "../../rpc/transport-errors.js";
+import type { Logger } from "../../util/logger.js";
 
 export interface WebFile {
   readonly contentType: string;

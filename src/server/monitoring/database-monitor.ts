@@ -13,8 +13,8 @@ import {
 } from "../../protocol/database-report.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { memberIds } from "../../raft/runtime/membership/membership.js";
-import type { Cancel } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { Cancel } from "../../util/clock.js";
 import { summaryOf } from "../../util/visible-text.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 import { leaseFailuresOf, writeLeaseMetrics } from "./lease-report.js";

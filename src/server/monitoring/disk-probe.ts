@@ -3,8 +3,8 @@
 
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
 import { isPoolBusy } from "../../raft/storage/lmdb/written-file.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import { flushHandle } from "../../util/flush-handle.js";
 
 const FILE_NAME = "disk-probe";

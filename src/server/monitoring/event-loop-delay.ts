@@ -1,7 +1,7 @@
 // Measures event loop delay as the lateness of a 50 ms timer. Everything on the event loop is delayed equally, including
 // elections and heartbeats.
 
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import { Histogram, type HistogramView } from "../../util/histogram.js";
 
 const SAMPLE_INTERVAL_MS = 50;

@@ -1,7 +1,8 @@
 // Loggers that add the group id to each message. Messages that all groups log at once, as with a slow disk, are rate-limited.
 
 import type { GroupId } from "../../raft/core/types.js";
-import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 
 /** How often the same message is logged per period. Further occurrences are logged at debug level. */
 const MAX_TIMES = 10;

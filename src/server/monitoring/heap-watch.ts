@@ -1,8 +1,9 @@
 // Warns while there is still time to act: a process whose heap is full ends at once, and again when it replays the same commands.
 
 import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from "node:perf_hooks";
-import type { Cancel, Logger } from "../../raft/runtime/ports.js";
+import type { Cancel } from "../../util/clock.js";
 import { heapLimitBytes, oldGenerationBytes } from "../../util/heap.js";
+import type { Logger } from "../../util/logger.js";
 
 /** A replica that installs a snapshot holds two states for a while. */
 const WARNING_SHARE = 0.5;

@@ -2,7 +2,8 @@
 
 import { CommandMetrics } from "../../machine/metrics/command-metrics.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { Cancel, Logger } from "../../raft/runtime/ports.js";
+import type { Cancel } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import { summaryOf } from "../../util/visible-text.js";
 import type { MachineVersions } from "../services/monitoring/metrics-service.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";

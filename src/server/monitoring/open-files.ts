@@ -3,7 +3,8 @@
 
 import { readFileSync } from "node:fs";
 import { readdir } from "node:fs/promises";
-import type { Cancel, Clock, Logger } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 
 /** The number of file descriptors that the process has open, including connections, and their limit. */
 export interface OpenFilesView {

@@ -2,8 +2,8 @@
 
 import { maxOf } from "../../raft/core/types.js";
 import type { NodeMetricsView } from "../../raft/runtime/metrics.js";
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
 import type { NodeStatus } from "../../raft/runtime/status/status.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 
 const INTERVAL_MS = 5_000;
 const KEPT_INTERVALS = 60;

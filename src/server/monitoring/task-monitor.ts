@@ -2,7 +2,7 @@
 
 import type { TaskHealth } from "../../machine/metrics/task-health.js";
 import type { GroupId } from "../../raft/core/types.js";
-import type { Cancel } from "../../raft/runtime/ports.js";
+import type { Cancel } from "../../util/clock.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 
 export class TaskMonitor {

@@ -1,7 +1,7 @@
 // The metrics of the views of all databases in a process.
 
 import type { LoadCause, OpenViews } from "../../machine/views/open-views.js";
-import type { Cancel } from "../../raft/runtime/ports.js";
+import type { Cancel } from "../../util/clock.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 
 export class ViewMetrics {

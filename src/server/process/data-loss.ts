@@ -5,8 +5,8 @@ import { readFileSync, statSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { DataLossDetected } from "../../raft/runtime/errors.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import { isMissing, syncFolder } from "../../raft/storage/storage-files.js";
+import type { Logger } from "../../util/logger.js";
 import { logFolder } from "./host-folder.js";
 import { SUSPENSION_FILE } from "./peers/suspension.js";
 

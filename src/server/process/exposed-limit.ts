@@ -3,8 +3,8 @@
 import { AccessService } from "../../gen/service_pb.js";
 import { bearer } from "../../protocol/bearer.js";
 import type { ConnectDialer } from "../../protocol/connect-dialer.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
+import type { Logger } from "../../util/logger.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { NodeAccess } from "../security/access.js";
 import { openLocalToken } from "../security/local-token.js";

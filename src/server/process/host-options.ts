@@ -1,11 +1,11 @@
 // The options of a process, however many groups it runs.
 
 import type { NodeId } from "../../raft/core/types.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import type { LmdbStorageOptions } from "../../raft/storage/lmdb-storage.js";
 import type { TransportLimits } from "../../raft/transport/limits.js";
 import type { HostAndPort } from "../../rpc/dialing/address.js";
 import type { ListenTarget } from "../../rpc/listeners/listen.js";
+import type { Logger } from "../../util/logger.js";
 import type { ConsoleMode } from "../http/console-files.js";
 import type { AccessOptions } from "../security/access-options.js";
 import type { TlsOptions } from "../security/tls.js";

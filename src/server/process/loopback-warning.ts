@@ -2,8 +2,8 @@
 // development use such aliases.
 
 import { isIP } from "node:net";
-import type { Logger } from "../../raft/runtime/ports.js";
 import type { HostAndPort } from "../../rpc/dialing/address.js";
+import type { Logger } from "../../util/logger.js";
 import { isLoopbackHost } from "../security/tls.js";
 
 const LOCALHOST = /(^|\.)localhost(\.localdomain)?\.?$/i;

@@ -1,7 +1,7 @@
 // Shares one timer among all callbacks with the same period. This makes the groups of a process tick together, so that their
 // messages can be batched.
 
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import type { WorkClock } from "../../util/lane.js";
 
 interface Interval {

@@ -2,8 +2,8 @@
 
 import { join } from "node:path";
 import type { GroupId } from "../../raft/core/types.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import { isMissing, makeFolderDurable } from "../../raft/storage/storage-files.js";
+import type { Logger } from "../../util/logger.js";
 import { SerialQueue } from "../../util/serial-queue.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 import { groupFolder } from "./host-folder.js";

@@ -1,8 +1,8 @@
 // The option `access`, and the checks that it makes sense together with a node's other settings.
 
 import { plainOptions } from "../../raft/core/plain-options.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import { formatAddress, type HostAndPort } from "../../rpc/dialing/address.js";
+import type { Logger } from "../../util/logger.js";
 import { describeUnknownOption } from "../../util/unknown-option.js";
 import { ACCESS_ROLES, type ServiceRoles } from "../services/access/access-policy.js";
 import { AccessConfigInvalid, type TokenTable } from "../services/access/access-tokens.js";

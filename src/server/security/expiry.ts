@@ -1,7 +1,7 @@
 // Determines when certificates expire, and logs warnings during the last 14 days.
 
 import { EXPIRY_WARNING_MS } from "../../protocol/certificate-expiry.js";
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import { parseCertificates } from "../../util/pem.js";
 
 /** When a node's certificates expire, in milliseconds since the epoch. */

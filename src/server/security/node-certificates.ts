@@ -1,8 +1,8 @@
 // The certificates of a node: one set for everything, or one for peers and one for clients.
 
 import type { X509Certificate } from "node:crypto";
-import type { Logger } from "../../raft/runtime/ports.js";
 import { TlsConfigInvalid } from "../../rpc/dialing/tls.js";
+import type { Logger } from "../../util/logger.js";
 import { parseCertificates } from "../../util/pem.js";
 import type { CertificateExpiry } from "./expiry.js";
 import { Certificates, type CertificatesOptions, type TlsOptions } from "./tls.js";

@@ -1,6 +1,6 @@
 // Finds the settings under which `expose` and `allowedOrigins` look like limits, while their callers can still reach all data.
 
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 
 export interface OpenAccessSettings {
   readonly access?:

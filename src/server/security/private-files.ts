@@ -3,7 +3,7 @@
 
 import { chmodSync, readdirSync, realpathSync, statSync } from "node:fs";
 import { dirname, join, normalize, sep } from "node:path";
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import { AccessConfigInvalid } from "../services/access/access-tokens.js";
 
 const OTHERS = { any: 0o007, read: 0o004, enter: 0o001 };

@@ -3,7 +3,6 @@
 
 import { X509Certificate } from "node:crypto";
 import { isIPv6 } from "node:net";
-import type { Cancel, Clock, Logger } from "../../raft/runtime/ports.js";
 import { formatAddress, type HostAndPort } from "../../rpc/dialing/address.js";
 import {
   type ConnectionTls,
@@ -13,6 +12,8 @@ import {
   type TlsMaterial,
   trustOf,
 } from "../../rpc/dialing/tls.js";
+import type { Cancel, Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import { rootlessAuthorities, withTrustAnchors } from "../../util/pem.js";
 import { messageOf } from "../../util/thrown.js";
 import { Reloader } from "../files/reloader.js";

@@ -1,6 +1,7 @@
 // Opens the token file and the peer token file of a node, which are reloaded while it runs.
 
-import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import { messageOf } from "../../util/thrown.js";
 import { WatchedFile, type WatchedFileOptions } from "../files/watched-file.js";
 import {

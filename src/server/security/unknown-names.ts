@@ -1,6 +1,6 @@
 // Finds names in the security options that a node would ignore.
 
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import { closestWord } from "../../util/suggestion.js";
 import { BUILT_IN_SERVICES, type ServiceRoles } from "../services/access/access-policy.js";
 import { AccessConfigInvalid } from "../services/access/access-tokens.js";

@@ -7,7 +7,7 @@ import { RaftClientService, ReadResponseSchema, WriteResponseSchema } from "../.
 import type { LogIndex } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { requireBytes } from "./write-result.js";

@@ -6,8 +6,8 @@ import type { NodeId } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { isVoter, type Membership, memberIds } from "../../raft/runtime/membership/membership.js";
-import type { Clock } from "../../raft/runtime/ports.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
+import type { Clock } from "../../util/clock.js";
 import { memberMetrics } from "./query-peer.js";
 
 export interface SurveyedMember {

@@ -1,6 +1,7 @@
 // Streams this node's snapshots to clients, for backups.
 
 import { create, fromBinary, type MessageInitShape } from "@bufbuild/protobuf";
+import type { Snapshot } from "../../gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../gen/records/raft_pb.js";
 import {
   type DownloadSnapshotResponse,
@@ -12,8 +13,8 @@ import { ServiceError } from "../../raft/routing/errors.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { fromRecord, type Membership } from "../../raft/runtime/membership/membership.js";
-import type { Clock, Snapshot } from "../../raft/runtime/ports.js";
 import type { OpenSnapshot, OpenSnapshotOptions } from "../../raft/runtime/requests/maintenance.js";
+import type { Clock } from "../../util/clock.js";
 import { systemClock } from "../../util/system-clock.js";
 import { membershipMessage } from "./membership/membership-message.js";
 import { StreamLimit } from "./stream-limit.js";

@@ -2,11 +2,11 @@
 
 import { createHash } from "node:crypto";
 import type { ResponseHeader } from "../../gen/etcd/rpc_pb.js";
-import type { Clock } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { EmbedContext, RaftGroup } from "../../server/embedded-node.js";
 import type { LeaderCalls } from "../../server/services/leader/leader-calls.js";
 import type { MembershipCalls } from "../../server/services/membership/membership-calls.js";
+import type { Clock } from "../../util/clock.js";
 import type { KvStateMachine } from "../kv/kv-state-machine.js";
 import type { KvWriter } from "../kv/kv-writer.js";
 

@@ -16,8 +16,8 @@ import type { WatchResponse as Changes, WatchEvent } from "../../gen/service_pb.
 import { maxOf } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { Cancel } from "../../raft/runtime/ports.js";
 import { type ResponseMemory, responseMemoryOf } from "../../rpc/memory/reservation.js";
+import type { Cancel } from "../../util/clock.js";
 import { Wakeup } from "../../util/wakeup.js";
 import { runInTurns } from "../../util/work.js";
 import { DEFAULT_WATCH_PROGRESS_INTERVAL_MS } from "../config.js";

@@ -5,7 +5,7 @@ import type { KvRecord } from "../../gen/records/store_pb.js";
 import type { KeyValue } from "../../gen/service_pb.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { Command } from "../../raft/runtime/ports.js";
+import type { Command } from "../../raft/runtime/ports/state-machine.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { systemClock } from "../../util/system-clock.js";
 import { finish, type Work } from "../../util/work.js";

@@ -1,6 +1,6 @@
 // Stops simulated time while a state machine works, because it may use real files, timers or worker threads.
 
-import type { StateContents, StateMachine } from "../../raft/runtime/ports.js";
+import type { StateContents, StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { VirtualTime } from "../time/virtual-time.js";
 import { intercept } from "./intercept.js";
 

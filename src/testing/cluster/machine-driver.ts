@@ -2,7 +2,7 @@
 
 import type { NodeId } from "../../raft/core/types.js";
 import { MemoryStateMachine } from "../../raft/runtime/memory-state-machine.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";

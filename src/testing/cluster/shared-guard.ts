@@ -1,13 +1,12 @@
 // Skips a command that exceeds a limit of the runtime, as the members of a real group do. All nodes of a test cluster share one
 // guard, so they need no protocol to agree.
 
-import { EntryType } from "../../gen/eraftpb_pb.js";
+import { type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { RuntimeLimitExceeded } from "../../machine/errors.js";
 import { SKIPPED_OUTCOME } from "../../machine/ledger/entry-format.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
 import type { ApplyGuard } from "../../raft/runtime/apply/apply-guard.js";
-import type { Entry } from "../../raft/runtime/ports.js";
 
 export class SharedGuard implements ApplyGuard {
   readonly hold = undefined;

@@ -1,7 +1,8 @@
 // The entry point of the test cluster.
 
 import { Machine } from "../../machine/machine.js";
-import type { Logger, StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
+import type { Logger } from "../../util/logger.js";
 import { factoryDriver, type MachineDriver, type MachineFactory, type Releases } from "./machine-driver.js";
 import { type ClusterSettings, TestCluster } from "./test-cluster.js";
 import type { TestNode } from "./test-node.js";

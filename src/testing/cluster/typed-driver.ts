@@ -10,9 +10,9 @@ import { PROGRAM_FILE, type ProgramFile } from "../../machine/program/required-p
 import { RecordTable } from "../../machine/tables/table.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import { safeLogger } from "../../raft/runtime/safe-logger.js";
 import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
+import type { Logger } from "../../util/logger.js";
 import { STOPPED_CLOCK } from "../time/stopped-clock.js";
 import { describeBytes, type MachineDriver } from "./machine-driver.js";
 import { stateCopy } from "./state-copy.js";

@@ -2,8 +2,9 @@
 
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { memberIds } from "../../raft/runtime/membership/membership.js";
-import type { Clock, CommandFormats, FormatProposer } from "../../raft/runtime/ports.js";
+import type { CommandFormats, FormatProposer } from "../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
 import type { World } from "./world.js";

@@ -7,7 +7,7 @@
 
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
 import type { Random } from "../time/random.js";

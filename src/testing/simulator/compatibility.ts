@@ -1,7 +1,7 @@
 // The rule that `simulate` and `replay` check: two releases apply every command alike until a new version is enabled.
 
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 
 export const RELEASES_DIFFER =
   "the new release applies a command differently, although no new version is enabled";

@@ -3,9 +3,9 @@
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { isMember } from "../../raft/runtime/membership/membership.js";
 import { DEFAULT_TICK_INTERVAL_MS, SILENT } from "../../raft/runtime/options.js";
-import type { Logger } from "../../raft/runtime/ports.js";
 import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import { delay } from "../../util/delay.js";
+import type { Logger } from "../../util/logger.js";
 import { messageOf } from "../../util/thrown.js";
 import type { Releases } from "../cluster/machine-driver.js";
 import { type ClusterSettings, TestCluster } from "../cluster/test-cluster.js";

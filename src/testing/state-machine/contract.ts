@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
-import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { isBytes } from "../../util/bytes.js";
 import { SerialQueue } from "../../util/serial-queue.js";
 import type { ContractCase } from "../contract-case.js";

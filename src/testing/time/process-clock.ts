@@ -1,6 +1,6 @@
 // The clock of one simulated process. It can run fast, run slow, or stop.
 
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import type { Event, Process, Scheduler } from "./scheduler.js";
 
 interface Timer {

@@ -5,7 +5,7 @@ import type { Machine } from "../../machine/machine.js";
 import { openMachine } from "../../machine/open-machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { SILENT } from "../../raft/runtime/options.js";
-import type { ContentRecord, StateContents } from "../../raft/runtime/ports.js";
+import type { ContentRecord, StateContents } from "../../raft/runtime/ports/state-machine.js";
 import { collectBody } from "../memory-snapshots.js";
 import { difference, MAX_DIFFERENCES } from "../simulator/state-view.js";
 import { STOPPED_CLOCK } from "../time/stopped-clock.js";

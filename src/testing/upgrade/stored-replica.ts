@@ -12,7 +12,7 @@ import { MACHINE_FILE } from "../../machine/state/record-store.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { GroupId, LogIndex } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
-import type { Command } from "../../raft/runtime/ports.js";
+import type { Command } from "../../raft/runtime/ports/state-machine.js";
 import { statePosition } from "../../raft/runtime/snapshots/state-position.js";
 import { COMPLETE } from "../../raft/storage/snapshots/snapshot-file.js";
 import { LogInspector } from "../../raft/storage/tools/inspect-log.js";

@@ -23,7 +23,7 @@ import type { StandardSchema } from "../../../src/machine/input/standard-schema.
 import { decodeWrites } from "../../../src/machine/ledger/writes-entry.js";
 import { CommandMetrics } from "../../../src/machine/metrics/command-metrics.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { SpaceState } from "../../../src/raft/runtime/ports.js";
+import type { SpaceState } from "../../../src/raft/runtime/ports/log.js";
 import { testCluster } from "../../../src/testing.js";
 import { delay } from "../../../src/util/delay.js";
 import { bank, deposit, queries, request, tables } from "../bank.js";

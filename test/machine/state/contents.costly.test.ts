@@ -6,7 +6,7 @@ import { openMachine } from "../../../src/machine/open-machine.js";
 import { stateRecords } from "../../../src/machine/state/contents.js";
 import { copyValue } from "../../../src/protocol/values/plain-data.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { StateContents } from "../../../src/raft/runtime/ports.js";
+import type { StateContents } from "../../../src/raft/runtime/ports/state-machine.js";
 import { testCluster } from "../../../src/testing.js";
 import { standalone } from "../support.js";
 

@@ -20,8 +20,8 @@ import { MemoryRecordStore } from "../../../src/machine/state/memory-record-stor
 import { type FilePin, MovingPin } from "../../../src/machine/state/moving-pin.js";
 import type { KeyPart } from "../../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { Logger } from "../../../src/raft/runtime/ports.js";
 import { rowChecksum } from "../../../src/raft/storage/state/row-checksum.js";
+import type { Logger } from "../../../src/util/logger.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { applyEntry, copyState, inChunks, snapshotOf, standalone } from "../support.js";

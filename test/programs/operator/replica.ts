@@ -3,7 +3,7 @@
 import { z } from "zod";
 import { defineDatabase, table } from "../../../src/machine/index.js";
 import type { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
-import type { StateMachine } from "../../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import type { RaftGroup } from "../../../src/server/embedded-node.js";
 import type { MachineGroup } from "../../../src/server/group/machine-group.js";
 import type { Shard } from "./shard.js";

@@ -8,7 +8,8 @@ import { bootstrapRecord } from "../../../src/raft/runtime/bootstrap/initialize.
 import { DataLossDetected, NodeRemoved } from "../../../src/raft/runtime/errors.js";
 import { fromRecord } from "../../../src/raft/runtime/membership/membership.js";
 import { completeLimits, type NodeLimits } from "../../../src/raft/runtime/options.js";
-import type { DurableLog, Logger, LogWrite, PeerTransport } from "../../../src/raft/runtime/ports.js";
+import type { DurableLog, LogWrite } from "../../../src/raft/runtime/ports/log.js";
+import type { PeerTransport } from "../../../src/raft/runtime/ports/transport.js";
 import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
@@ -21,6 +22,7 @@ import { ProcessClock } from "../../../src/testing/time/process-clock.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../../src/testing/time/scheduler.js";
 import type { Trace } from "../../../src/testing/time/trace.js";
+import type { Logger } from "../../../src/util/logger.js";
 import { messageOf } from "../../../src/util/thrown.js";
 import { Disk, mount } from "./disk/disk.js";
 import { holds, type LogAndSnapshots, reaches } from "./disk/log-contents.js";

@@ -2,10 +2,11 @@
 // about other processes.
 
 import type { NodeId } from "../../../src/raft/core/types.js";
-import type { Clock, PeerLiveness } from "../../../src/raft/runtime/ports.js";
+import type { PeerLiveness } from "../../../src/raft/runtime/ports/transport.js";
 import { ProcessClock } from "../../../src/testing/time/process-clock.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../../src/testing/time/scheduler.js";
+import type { Clock } from "../../../src/util/clock.js";
 import { delay } from "../../../src/util/delay.js";
 import { tookEffect } from "./effects.js";
 import type { HostedProcess } from "./hosted/hosted-process.js";

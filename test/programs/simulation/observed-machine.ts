@@ -1,7 +1,7 @@
 // Wraps a node's state machine, and reports its inputs, results and state to the invariants.
 
 import { maxOf } from "../../../src/raft/core/types.js";
-import type { Command, StateMachine } from "../../../src/raft/runtime/ports.js";
+import type { Command, StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { tookEffect } from "./effects.js";
 import type { Observation, Run } from "./observation.js";

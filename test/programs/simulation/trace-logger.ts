@@ -1,8 +1,8 @@
 // Writes the main events, warnings and errors of a simulated node into the trace. No fault may make the members' digests differ.
 
 import type { TraceEvent } from "../../../src/raft/core/trace.js";
-import type { Logger } from "../../../src/raft/runtime/ports.js";
 import type { Trace } from "../../../src/testing/time/trace.js";
+import type { Logger } from "../../../src/util/logger.js";
 import { messageOf } from "../../../src/util/thrown.js";
 
 const TRACED = new Set<TraceEvent["type"]>([

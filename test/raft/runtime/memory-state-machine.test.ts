@@ -5,7 +5,7 @@ import fc from "fast-check";
 import { expect, test, vi } from "vitest";
 import type { LogIndex } from "../../../src/raft/core/types.js";
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
-import type { StateMachineSnapshot } from "../../../src/raft/runtime/ports.js";
+import type { StateMachineSnapshot } from "../../../src/raft/runtime/ports/state-machine.js";
 import { propertyRuns } from "../../support/property.js";
 
 const MIB = 1024 * 1024;

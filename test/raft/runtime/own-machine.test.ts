@@ -2,7 +2,8 @@
 
 import { assert, expect, test } from "vitest";
 import { type RaftNodeOptions, SILENT } from "../../../src/raft/runtime/options.js";
-import type { Command, SnapshotSink, StateMachine, StateOwner } from "../../../src/raft/runtime/ports.js";
+import type { SnapshotSink } from "../../../src/raft/runtime/ports/snapshot-store.js";
+import type { Command, StateMachine, StateOwner } from "../../../src/raft/runtime/ports/state-machine.js";
 import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { ManualClock, MemoryLog, MemoryNetwork, MemorySnapshots } from "../../../src/testing.js";
 import { gate } from "../../support/gate.js";

@@ -4,8 +4,8 @@ import { expect, test } from "vitest";
 import { toJson } from "../../../src/raft/core/json-view.js";
 import { DataLossDetected } from "../../../src/raft/runtime/errors.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { Logger } from "../../../src/raft/runtime/ports.js";
 import { safeLogger } from "../../../src/raft/runtime/safe-logger.js";
+import type { Logger } from "../../../src/util/logger.js";
 
 const LEVELS = ["debug", "info", "warn", "error"] as const;
 

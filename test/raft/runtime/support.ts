@@ -1,7 +1,8 @@
 // Shared helpers for the runtime's tests: a settled group, and ways to block a step.
 
 import type { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import type { Cancel, Logger } from "../../../src/raft/runtime/ports.js";
+import type { Cancel } from "../../../src/util/clock.js";
+import type { Logger } from "../../../src/util/logger.js";
 import { gate } from "../../support/gate.js";
 import { errorOf, Group, type Station, type TestOptions, TICK_MS } from "../../support/node-harness.js";
 

@@ -6,7 +6,7 @@ import { create, fromBinary } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { type Snapshot, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
-import type { SnapshotReceiver } from "../../../src/raft/runtime/ports.js";
+import type { SnapshotReceiver } from "../../../src/raft/runtime/ports/snapshot-store.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import type { GroupLog } from "../../../src/raft/storage/group-log.js";
 import type { GroupLogs } from "../../../src/raft/storage/group-logs.js";

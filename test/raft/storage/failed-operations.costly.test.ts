@@ -7,7 +7,7 @@ import { create, fromBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
-import type { SnapshotReceiver, SnapshotStore } from "../../../src/raft/runtime/ports.js";
+import type { SnapshotReceiver, SnapshotStore } from "../../../src/raft/runtime/ports/snapshot-store.js";
 import { findHolder } from "../../../src/raft/storage/folder-lock.js";
 import type { GroupLogs, GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
 import { LogEnvironment } from "../../../src/raft/storage/log/environment.js";

@@ -7,7 +7,7 @@ import { describe, expect, test, vi } from "vitest";
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import { InvariantViolation } from "../../../src/raft/core/errors.js";
 import { entrySize, newConfState, newHardState, newSnapshot } from "../../../src/raft/core/messages.js";
-import type { LogWrite } from "../../../src/raft/runtime/ports.js";
+import type { LogWrite } from "../../../src/raft/runtime/ports/log.js";
 import type { GroupLog } from "../../../src/raft/storage/group-log.js";
 import type { GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
 import { ENTRY_HEADER_BYTES } from "../../../src/raft/storage/log/records/record-codec.js";

@@ -8,7 +8,7 @@ import { type Entry, EntryType, type Snapshot } from "../../../src/gen/eraftpb_p
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import { InvariantViolation, StorageError } from "../../../src/raft/core/errors.js";
 import { newConfState, newHardState, newSnapshot } from "../../../src/raft/core/messages.js";
-import type { LogWrite } from "../../../src/raft/runtime/ports.js";
+import type { LogWrite } from "../../../src/raft/runtime/ports/log.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { ENTRY_HEADER_BYTES } from "../../../src/raft/storage/log/records/record-codec.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";

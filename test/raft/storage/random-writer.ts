@@ -1,6 +1,7 @@
-import type { HardState } from "../../../src/gen/eraftpb_pb.js";
+import type { HardState, Snapshot } from "../../../src/gen/eraftpb_pb.js";
+import type { MembershipRecord } from "../../../src/gen/records/raft_pb.js";
 import { newConfState, newHardState, newSnapshot } from "../../../src/raft/core/messages.js";
-import type { DurableLog, MembershipRecord, Snapshot } from "../../../src/raft/runtime/ports.js";
+import type { DurableLog } from "../../../src/raft/runtime/ports/log.js";
 import { entriesOf, MEMBERS, numbered, writeOf } from "./support.js";
 
 /** Appends, replaces, votes, compacts and installs snapshots at random, and tracks the log's expected contents. */

@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
-import type { SpaceState } from "../../../src/raft/runtime/ports.js";
+import type { SpaceState } from "../../../src/raft/runtime/ports/log.js";
 import {
   completeSpaceLimits,
   freeBytesOf,

@@ -8,12 +8,14 @@ import { type Mock, onTestFinished, vi } from "vitest";
 import type { Entry } from "../../../src/gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema } from "../../../src/gen/records/raft_pb.js";
 import { newConfState, newHardState, newNormalEntry } from "../../../src/raft/core/messages.js";
-import type { Clock, DurableLog, Logger, LogWrite } from "../../../src/raft/runtime/ports.js";
+import type { DurableLog, LogWrite } from "../../../src/raft/runtime/ports/log.js";
 import type { GroupLog, GroupLogOptions } from "../../../src/raft/storage/group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
 import { LmdbStorage, type LmdbStorageOptions } from "../../../src/raft/storage/lmdb-storage.js";
 import type { GroupChange } from "../../../src/raft/storage/log/group-change.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
+import type { Clock } from "../../../src/util/clock.js";
+import type { Logger } from "../../../src/util/logger.js";
 import { systemClock } from "../../../src/util/system-clock.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 

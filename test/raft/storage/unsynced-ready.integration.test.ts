@@ -8,7 +8,7 @@ import {
   RawNode,
   type Ready,
 } from "../../../src/raft/core/index.js";
-import type { LogWrite } from "../../../src/raft/runtime/ports.js";
+import type { LogWrite } from "../../../src/raft/runtime/ports/log.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { bytes } from "../../support/test-node.js";

@@ -5,7 +5,7 @@ import fc from "fast-check";
 import { afterEach, expect, it } from "vitest";
 import type { GroupId } from "../../../src/raft/core/types.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import type { Clock } from "../../../src/raft/runtime/ports.js";
+import type { Clock } from "../../../src/util/clock.js";
 import { propertyRuns } from "../../support/property.js";
 import { relayTo } from "../../support/relay.js";
 import { append, heartbeat, snapshotMessage, systemClock } from "./support/doubles.js";

@@ -15,7 +15,7 @@ import {
   table,
 } from "../../../src/index.js";
 import { LmdbRecordStore } from "../../../src/machine/state/lmdb-record-store.js";
-import type { StateMachine } from "../../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import { WrittenFile } from "../../../src/raft/storage/lmdb/written-file.js";
 import { damagedRecord } from "../../../src/raft/storage/storage-fault.js";
 import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";

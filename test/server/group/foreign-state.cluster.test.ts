@@ -8,7 +8,7 @@ import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import { defineDurableMachine, table } from "../../../src/machine/index.js";
 import { openMachine } from "../../../src/machine/open-machine.js";
-import type { StateMachine } from "../../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { addressesFor, startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

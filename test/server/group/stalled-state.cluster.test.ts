@@ -3,7 +3,7 @@
 import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineDatabase, type RaftGroup, type RaftHost, table } from "../../../src/index.js";
-import type { StateMachine } from "../../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import { SpaceGuard } from "../../../src/raft/storage/space-guard.js";
 import { StateEnvironment } from "../../../src/raft/storage/state/state-environment.js";
 import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";

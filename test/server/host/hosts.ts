@@ -1,7 +1,7 @@
 // Multi-group processes on real files and sockets.
 
 import { expect } from "vitest";
-import type { Command } from "../../../src/raft/runtime/ports.js";
+import type { Command } from "../../../src/raft/runtime/ports/state-machine.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import type { RaftHost, RaftHostOptions } from "../../../src/server/host/raft-host.js";
 import { addressesFor, startHost, type TestAddress } from "../../support/nodes.js";

@@ -2,9 +2,9 @@
 
 import { expect, test } from "vitest";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { Logger } from "../../../src/raft/runtime/ports.js";
 import { GroupLoggers } from "../../../src/server/monitoring/group-logger.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import type { Logger } from "../../../src/util/logger.js";
 import { collectGarbage } from "../../support/garbage.js";
 
 test("names the group and throttles a message that many groups log at once", async () => {

@@ -14,7 +14,7 @@ import {
 import { newConfState, newSnapshot } from "../../../src/raft/core/messages.js";
 import type { RoutedNode } from "../../../src/raft/routing/leader-router.js";
 import { membershipOf } from "../../../src/raft/runtime/membership/membership.js";
-import type { SnapshotReader } from "../../../src/raft/runtime/ports.js";
+import type { SnapshotReader } from "../../../src/raft/runtime/ports/snapshot-store.js";
 import type { PeerDialer } from "../../../src/rpc/dialing/peer-dialer.js";
 import { type AdministeredNode, adminRoutes } from "../../../src/server/services/admin-service.js";
 import { clientRoutes, type WritableNode } from "../../../src/server/services/client-service.js";

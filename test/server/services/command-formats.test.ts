@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import type { Membership } from "../../../src/raft/runtime/membership/membership.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { CommandFormats } from "../../../src/raft/runtime/ports.js";
+import type { CommandFormats } from "../../../src/raft/runtime/ports/state-machine.js";
 import { CommandFormatMonitor } from "../../../src/server/services/command-formats.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { FakeNode } from "./fakes.js";

@@ -5,7 +5,7 @@ import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { AlarmType, KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import type { SpaceState } from "../../../src/raft/runtime/ports.js";
+import type { SpaceState } from "../../../src/raft/runtime/ports/log.js";
 import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { etcdMaintenance } from "../../../src/store/etcd/etcd-maintenance.js";
 import { etcdRoutes } from "../../../src/store/etcd/etcd-routes.js";

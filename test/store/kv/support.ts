@@ -2,7 +2,7 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { AuthCommandSchema, type KvRecord, KvRecordSchema } from "../../../src/gen/records/store_pb.js";
-import type { Command } from "../../../src/raft/runtime/ports.js";
+import type { Command } from "../../../src/raft/runtime/ports/state-machine.js";
 import {
   decodeResult,
   encodeAllowFormat,

@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import { type RaftGroup, trackHeartbeats } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { Command } from "../../../src/raft/runtime/ports.js";
+import type { Command } from "../../../src/raft/runtime/ports/state-machine.js";
 import { Random } from "../../../src/testing/time/random.js";
 import { type TestCluster, type TestNode, testCluster } from "../../../src/testing.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";

@@ -9,7 +9,11 @@ import { z } from "zod";
 import { defineDurableMachine, defineMachine, table } from "../../../src/machine/index.js";
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { Command, StateMachine, StateMachineSnapshot } from "../../../src/raft/runtime/ports.js";
+import type {
+  Command,
+  StateMachine,
+  StateMachineSnapshot,
+} from "../../../src/raft/runtime/ports/state-machine.js";
 import { intercept } from "../../../src/testing/cluster/intercept.js";
 import {
   type MachineContext,

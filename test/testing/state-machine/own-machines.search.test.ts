@@ -12,7 +12,7 @@ import {
   table,
 } from "../../../src/machine/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { StateMachine } from "../../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { stateMachineContract } from "../../../src/testing.js";
 import { standalone } from "../../machine/support.js";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { Command } from "../../../src/raft/runtime/ports.js";
+import type { Command } from "../../../src/raft/runtime/ports/state-machine.js";
 import { addressesFor, startHost } from "../../support/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";

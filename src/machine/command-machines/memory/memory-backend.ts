@@ -3,7 +3,7 @@
 import type { Fields } from "../../../protocol/values/object-kinds.js";
 import { copyValue, decodeValue, encodeValue } from "../../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../../raft/core/types.js";
-import type { ContentRecord, StateContents } from "../../../raft/runtime/ports.js";
+import type { ContentRecord, StateContents } from "../../../raft/runtime/ports/state-machine.js";
 import { runInBackground, type Work, type WorkClock } from "../../../util/work.js";
 import type { ReadonlyState } from "../../definition.js";
 import type { ChangeHistory } from "../../feed/change-history.js";

@@ -10,7 +10,7 @@ import { versionLabel } from "../../../protocol/machine-version.js";
 import { messageWithPath } from "../../../protocol/values/value-path.js";
 import type { LogIndex } from "../../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { CommandFormats, FormatProposer } from "../../../raft/runtime/ports.js";
+import type { CommandFormats, FormatProposer } from "../../../raft/runtime/ports/state-machine.js";
 import { emptyContext } from "../../../util/async-context.js";
 import { Lane } from "../../../util/lane.js";
 import { runInSlices, type Work } from "../../../util/work.js";

@@ -3,7 +3,7 @@
 
 import type { RejectionParts } from "../../../protocol/command-rejected.js";
 import { decodeValue, encodeValue } from "../../../protocol/values/plain-data.js";
-import type { AppendPosition } from "../../../raft/runtime/ports.js";
+import type { AppendPosition } from "../../../raft/runtime/ports/state-machine.js";
 import type { CommandContext } from "../../definition.js";
 import { Rejection } from "../../errors.js";
 import { Outcome } from "../../ledger/entry-format.js";

@@ -2,7 +2,7 @@
 
 import { DATABASE_VERSION } from "../../../protocol/machine-version.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { AppendPosition } from "../../../raft/runtime/ports.js";
+import type { AppendPosition } from "../../../raft/runtime/ports/state-machine.js";
 import { noSpace } from "../../../raft/runtime/requests/request-errors.js";
 import { formatWith, isDatabaseFormat, isSupportedFormat } from "../../formats.js";
 import { type CommandEntry, decodeEntry, encodeSetup, type MachineEntry } from "../../ledger/entry-format.js";

@@ -1,8 +1,9 @@
 // A pass over many records runs in batches, each of which is one log entry.
 
 import { isStateFailure } from "../../../raft/runtime/health/state-failure.js";
-import type { AppendPosition, Logger } from "../../../raft/runtime/ports.js";
+import type { AppendPosition } from "../../../raft/runtime/ports/state-machine.js";
 import { Lane, type WorkClock } from "../../../util/lane.js";
+import type { Logger } from "../../../util/logger.js";
 import { sizeOfChange } from "../../ledger/writes-entry.js";
 import type { StateRecord } from "../../records.js";
 import { AFTER_PREFIX } from "../../tables/table.js";

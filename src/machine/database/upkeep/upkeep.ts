@@ -2,9 +2,10 @@
 
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { memberIds } from "../../../raft/runtime/membership/membership.js";
-import type { Cancel, Clock, Logger } from "../../../raft/runtime/ports.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import { delay } from "../../../util/delay.js";
+import type { Logger } from "../../../util/logger.js";
 import { findBackfill, visitedRows } from "../catalog.js";
 import type { Database } from "../database.js";
 import type { UpkeepCommand } from "./commands.js";

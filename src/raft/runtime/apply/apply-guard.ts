@@ -1,7 +1,7 @@
 // The interface through which a node lets its host watch, hold back and skip entries that kill the process.
 
+import type { Entry } from "../../../gen/eraftpb_pb.js";
 import type { LogIndex } from "../../core/types.js";
-import type { Entry } from "../ports.js";
 import type { Impairment, Operation } from "../status/impairment.js";
 
 /** Stands between the committed entries and the state machine. `embedRaftNode` and `startRaftHost` provide one. */

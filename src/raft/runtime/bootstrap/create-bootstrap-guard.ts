@@ -4,7 +4,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { RaftNodeOptions } from "../options.js";
-import type { PeerTransport } from "../ports.js";
+import type { PeerTransport } from "../ports/transport.js";
 import type { NodeSettings } from "../settings.js";
 import { BootstrapGuard } from "./bootstrap-guard.js";
 import { FirstContacts } from "./first-contacts.js";

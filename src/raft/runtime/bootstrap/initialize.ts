@@ -2,8 +2,18 @@
 // leader's snapshot, so a crash leaves either the old state or the new one.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import { ConfStateSchema, SnapshotMetadataSchema, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../gen/records/raft_pb.js";
+import {
+  ConfStateSchema,
+  type Snapshot,
+  SnapshotMetadataSchema,
+  SnapshotSchema,
+} from "../../../gen/eraftpb_pb.js";
+import {
+  type MembershipRecord,
+  MembershipRecordSchema,
+  SnapshotDescriptorSchema,
+} from "../../../gen/records/raft_pb.js";
+import type { Cancel } from "../../../util/clock.js";
 import { canonicalAddress, isSameAddress } from "../../../util/same-address.js";
 import { toError } from "../../../util/thrown.js";
 import type { Status } from "../../core/status.js";
@@ -21,7 +31,6 @@ import {
 import { readNodeId, refused, requireAddress } from "../membership/membership-change.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
-import type { Cancel, MembershipRecord, Snapshot } from "../ports.js";
 import type { EventHub } from "../status/events.js";
 import { bootstrapIdOf } from "./bootstrap-id.js";
 

@@ -14,7 +14,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId, Term } from "../../core/types.js";
 import type { Peers } from "../membership/peers.js";
 import { asksForVote, isLeaderMessage, termNotice } from "../message-kinds.js";
-import type { DurableLog } from "../ports.js";
+import type { DurableLog } from "../ports/log.js";
 
 /** A leader's statement that the receiver is a learner with no known progress, as of a committed entry of the leader's term. */
 export interface Invitation {

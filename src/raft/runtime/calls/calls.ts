@@ -1,12 +1,12 @@
 // Tracks pending calls. Each ends exactly once: with a result, with an error, at its deadline or when its caller cancels it.
 
 import type { CallEnding } from "../../../util/call-ending.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import { RingMap } from "../../../util/ring-map.js";
 import { checkedSignal, onAbortOf } from "../../../util/shared-signal.js";
 import { shown } from "../../../util/shown.js";
 import { invalid, RaftNodeError } from "../errors.js";
 import type { NodeMetrics } from "../metrics.js";
-import type { Cancel, Clock } from "../ports.js";
 import { mayBeTimeout } from "./caller-timeout.js";
 
 /** The deadline and cancellation options of a call. */

@@ -2,8 +2,8 @@
 // queue have really ended too late, so a backlog whose calls all finish in time loses none. Only calls that were started are
 // measured, so refusing one call does not make the next refusal more likely.
 
+import type { Clock } from "../../../util/clock.js";
 import { Latency } from "../../../util/latency.js";
-import type { Clock } from "../ports.js";
 import { CallerTimeout, type TimedCall } from "./caller-timeout.js";
 
 /** A call may always wait for this share of its deadline. Otherwise refusals could empty the queue, and the overload would seem over. */

@@ -3,12 +3,12 @@
 // entries that it does not have, and serve reads from the wrong history.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
+import type { Logger } from "../../../util/logger.js";
 import { snapshotPosition } from "../../core/messages.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, Term } from "../../core/types.js";
 import { BOOTSTRAP_INDEX, isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
-import type { Logger } from "../ports.js";
 import type { Standing } from "./standing.js";
 
 export interface ForkGuardParts {

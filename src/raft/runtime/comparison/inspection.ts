@@ -10,7 +10,7 @@ import {
   InspectStateResponseSchema,
 } from "../../../gen/service_pb.js";
 import type { LogIndex } from "../../core/types.js";
-import type { ContentRecord, StateContents } from "../ports.js";
+import type { ContentRecord, StateContents } from "../ports/state-machine.js";
 
 export const BUCKETS = 4_096;
 /** These limits keep a response below 4 MiB, the default limit of gRPC clients. */

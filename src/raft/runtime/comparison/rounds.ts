@@ -6,9 +6,9 @@ import {
   ComparisonSignal_Step,
   type StateDigest,
 } from "../../../gen/records/raft_pb.js";
+import type { Clock } from "../../../util/clock.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
-import type { Clock } from "../ports.js";
 import type { ComparisonSignalFields } from "../signals.js";
 import { isCatchingUp } from "./schedule.js";
 import { judge } from "./verdict.js";

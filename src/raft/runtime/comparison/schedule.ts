@@ -1,8 +1,9 @@
 // Decides when a replica asks for a comparison: after a start or a restore, regularly while its state changes, and rarely while it
 // does not. Scans take a fixed share of the time, so a large state is scanned less often, with quick rounds in between.
 
+import type { Clock } from "../../../util/clock.js";
 import type { LogIndex } from "../../core/types.js";
-import type { Clock, StateMachine } from "../ports.js";
+import type { StateMachine } from "../ports/state-machine.js";
 import { ScanShare } from "./scan.js";
 
 /** The pause after a scan, as a multiple of its cost: regular scans take 1% of the time of a process. */

@@ -1,13 +1,14 @@
 // Decides whether this replica is stuck (decision 0058). A known leader proves nothing, but a linearizable read needs both
 // directions of the network, the log and the state machine. The ticks time those reads, so a sleeping group costs nothing.
 
+import type { Cancel } from "../../../util/clock.js";
 import { Bag } from "../../../util/ring-map.js";
 import type { RaftLog } from "../../core/log/raft-log.js";
 import { type LogIndex, maxOf, type Term } from "../../core/types.js";
 import { memberIds } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
-import type { Cancel, PeerLiveness } from "../ports.js";
+import type { PeerLiveness } from "../ports/transport.js";
 import type { Reads } from "../requests/reads.js";
 import type { NodeSettings } from "../settings.js";
 import type { Impairment, Operation } from "../status/impairment.js";

@@ -1,8 +1,9 @@
 // Reacts to changes in free disk space: transfers leadership, frees space and reports the change.
 
+import type { Cancel } from "../../../util/clock.js";
 import type { NodeContext } from "../node-context.js";
 import type { RaftNodeOptions } from "../options.js";
-import type { Cancel, SpaceState } from "../ports.js";
+import type { SpaceState } from "../ports/log.js";
 import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
 import type { EventHub } from "../status/events.js";

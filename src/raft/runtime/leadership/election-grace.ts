@@ -4,7 +4,7 @@
 // its leaders more time for a while, during which it neither campaigns nor votes against them. Each deposed leader adds such a
 // node, until the others are no majority any more. No message is needed, and a node that has never been blocked behaves as usual.
 
-import type { Clock } from "../ports.js";
+import type { Clock } from "../../../util/clock.js";
 import type { Evaluate } from "../requests/evaluation.js";
 
 /** A call that takes less than this share of the election timeout deposes no leader. */

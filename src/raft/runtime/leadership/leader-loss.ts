@@ -9,13 +9,14 @@
 // During an `ElectionGrace`, silence counts only once the grace has passed.
 
 import type { Message } from "../../../gen/eraftpb_pb.js";
+import type { Clock } from "../../../util/clock.js";
 import { givenId } from "../../core/input/given-id.js";
 import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
 import { isLeaderMessage } from "../message-kinds.js";
 import type { RaftNodeOptions } from "../options.js";
-import type { Clock, PeerLiveness, PeerTransport } from "../ports.js";
+import type { PeerLiveness, PeerTransport } from "../ports/transport.js";
 import type { NodeSettings } from "../settings.js";
 import type { ElectionGrace } from "./election-grace.js";
 

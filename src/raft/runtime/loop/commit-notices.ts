@@ -7,8 +7,8 @@
 // runtimes. A peer that does not send the mark is notified without the extra delay.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import type { NodeId } from "../../core/types.js";
-import type { Cancel, Clock } from "../ports.js";
 import { isMarkedDeferrable } from "../signals.js";
 
 /** The maximum delay of a notice: slightly longer than the usual time until the next heartbeat. */

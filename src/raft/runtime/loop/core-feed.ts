@@ -6,7 +6,7 @@ import type { FormingGuard } from "../bootstrap/forming-guard.js";
 import type { Comparison } from "../comparison/comparison.js";
 import type { LeaderLossDetector } from "../leadership/leader-loss.js";
 import type { NodeContext } from "../node-context.js";
-import type { SnapshotStore } from "../ports.js";
+import type { SnapshotStore } from "../ports/snapshot-store.js";
 import type { Requests } from "../requests/requests.js";
 import type { Sleep } from "../sleep/sleep.js";
 import { releaseUnlessAccepted } from "../snapshots/snapshot-bodies.js";

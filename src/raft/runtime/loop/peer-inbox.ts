@@ -1,10 +1,12 @@
 // The interface through which the transport delivers messages to a node. They are queued until the node's next cycle.
 
+import type { Message } from "../../../gen/eraftpb_pb.js";
 import { givenId } from "../../core/input/given-id.js";
 import type { NodeId } from "../../core/types.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
-import type { Message, PeerInbox, StateMachine } from "../ports.js";
+import type { StateMachine } from "../ports/state-machine.js";
+import type { PeerInbox } from "../ports/transport.js";
 import { nodeStopped } from "../requests/request-errors.js";
 import type { Inbox } from "./inbox.js";
 

@@ -5,6 +5,7 @@
 // Waiting for each write would keep that order, but a slow disk would then hold up heartbeats and cause elections. So the loop is
 // pipelined: while one Ready is being written, the next ones are taken, sent and applied. `#take` shows the steps.
 
+import type { HardState, Message, Snapshot } from "../../../gen/eraftpb_pb.js";
 import { hasPendingConfChange } from "../../core/raft/membership/proposed-changes.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { Ready } from "../../core/ready.js";
@@ -14,7 +15,8 @@ import type { FormingGuard } from "../bootstrap/forming-guard.js";
 import type { ApplyLag } from "../health/apply-lag.js";
 import type { PendingWrite } from "../health/disk-lag.js";
 import type { NodeContext } from "../node-context.js";
-import type { DurableLog, HardState, Message, PeerTransport, Snapshot } from "../ports.js";
+import type { DurableLog } from "../ports/log.js";
+import type { PeerTransport } from "../ports/transport.js";
 import type { Reads } from "../requests/reads.js";
 import {
   markApplied,

@@ -2,11 +2,11 @@
 // other closely, this sends them only to the voters that responded first. The other peers get the newest heartbeat when those
 // voters fall silent, and whenever the fastest voters are determined anew. To Raft, that is only a slow link.
 
-import { MessageType } from "../../../gen/eraftpb_pb.js";
+import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { sameBytes } from "../../../util/bytes.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
-import type { Cancel, Clock, Message } from "../ports.js";
 
 /** A period begins with broadcasts that reach every peer. It lasts at most half a tick, so that no peer misses its leader. */
 const MAX_PERIOD_MS = 50;

@@ -2,10 +2,10 @@
 // falls behind. Further proposals then stay queued, where they can still be refused. Once appended, an entry must be applied even
 // if its caller has given up, and queries wait for it. The window is closed while the log must not grow.
 
+import type { Clock } from "../../../util/clock.js";
 import { Latency } from "../../../util/latency.js";
 import type { LogIndex } from "../../core/types.js";
 import type { DeadlineMargin } from "../calls/deadline-margin.js";
-import type { Clock } from "../ports.js";
 
 /** The state machine is behind once committed entries have been waiting for this long. The window holds at least as much work. */
 const BEHIND_MS = 120;

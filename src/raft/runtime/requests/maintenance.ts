@@ -1,5 +1,6 @@
 // Operator requests that work on any node, leader or not: taking a snapshot and compacting the log.
 
+import type { Snapshot } from "../../../gen/eraftpb_pb.js";
 import { toError } from "../../../util/thrown.js";
 import { withJson } from "../../core/json-view.js";
 import type { LogIndex } from "../../core/types.js";
@@ -7,7 +8,7 @@ import type { CallOptions } from "../calls/calls.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
 import type { RaftNodeOptions } from "../options.js";
-import type { Snapshot, SnapshotReader } from "../ports.js";
+import type { SnapshotReader } from "../ports/snapshot-store.js";
 import { isSamePosition, openBody } from "../snapshots/snapshot-bodies.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
 import type { NodeState } from "../status/status.js";

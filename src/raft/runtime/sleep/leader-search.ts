@@ -5,7 +5,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId, Term } from "../../core/types.js";
 import { BOOTSTRAP_TERM } from "../membership/membership.js";
 import type { RaftNodeOptions } from "../options.js";
-import type { PeerLiveness } from "../ports.js";
+import type { PeerLiveness } from "../ports/transport.js";
 
 export interface LeaderSearchParts extends Pick<RaftNodeOptions, "fastFirstElection" | "preferredLeader"> {
   readonly node: RawNode;

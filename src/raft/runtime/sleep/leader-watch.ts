@@ -7,10 +7,10 @@
 // | `resigned` | it has said that it stops, while this replica slept | the replica wakes |
 // | `absent` | the replica fell asleep without a leader | a leader is heard, or the replica campaigns |
 
+import type { Clock } from "../../../util/clock.js";
 import { leaderOf } from "../../core/raft/state.js";
 import { NO_NODE, type NodeId } from "../../core/types.js";
 import type { LeaderLossDetector } from "../leadership/leader-loss.js";
-import type { Clock } from "../ports.js";
 import { LeaderSearch, type LeaderSearchParts } from "./leader-search.js";
 
 export interface LeaderWatchParts extends LeaderSearchParts {

@@ -7,7 +7,7 @@ import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { NO_NODE, type NodeId } from "../../core/types.js";
 import type { Peers } from "../membership/peers.js";
-import type { PeerLiveness } from "../ports.js";
+import type { PeerLiveness } from "../ports/transport.js";
 import { WAKE_UP } from "../signals.js";
 
 export interface MembersParts {

@@ -1,6 +1,6 @@
 // Notices work that a sleeping replica does not finish. Without ticks, nothing would repeat a lost message or find a hanging disk.
 
-import type { Cancel, Clock } from "../ports.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 
 export interface WatchdogParts {
   readonly clock: Pick<Clock, "after" | "nowMs">;

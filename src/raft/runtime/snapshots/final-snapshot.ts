@@ -1,9 +1,9 @@
 // Saves a state in memory when its node stops, so that the next start applies no command again.
 
 import PQueue from "p-queue";
+import type { Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
 import type { NodeContext } from "../node-context.js";
-import type { Clock } from "../ports.js";
 import type { Snapshotting } from "./snapshotting.js";
 
 /** Small snapshots mostly wait for the disk, but each needs a file descriptor and buffers. */

@@ -2,7 +2,8 @@
 // snapshot's file.
 
 import { invalid } from "../errors.js";
-import type { DurableLog, SnapshotStore } from "../ports.js";
+import type { DurableLog } from "../ports/log.js";
+import type { SnapshotStore } from "../ports/snapshot-store.js";
 import { isComplete } from "./snapshot-bodies.js";
 
 /**

@@ -4,9 +4,11 @@
 // waits for a while before the store keeps it. If a chunk comes even later, the snapshot is withdrawn. Either way, the machine takes
 // no more snapshots.
 
+import type { Snapshot } from "../../../gen/eraftpb_pb.js";
 import { delay } from "../../../util/delay.js";
 import type { NodeContext } from "../node-context.js";
-import type { Snapshot, SnapshotStore, StateMachine } from "../ports.js";
+import type { SnapshotStore } from "../ports/snapshot-store.js";
+import type { StateMachine } from "../ports/state-machine.js";
 import { descriptorOf } from "./snapshot-bodies.js";
 
 const LATE_CHUNK =

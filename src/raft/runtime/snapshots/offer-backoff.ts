@@ -2,8 +2,8 @@
 // offered it again with every heartbeat.
 
 import { type Backoff, fullBackoffMs } from "../../../util/backoff.js";
+import type { Clock } from "../../../util/clock.js";
 import type { NodeId } from "../../core/types.js";
-import type { Clock } from "../ports.js";
 
 /** The first delay is shorter than a heartbeat interval, so an offer lost in transit is retried immediately. */
 const BACKOFF: Backoff = { firstMs: 50, longestMs: 5_000 };

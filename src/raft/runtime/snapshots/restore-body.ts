@@ -2,7 +2,8 @@
 
 import { InvariantViolation } from "../../core/errors.js";
 import type { LogIndex } from "../../core/types.js";
-import type { SnapshotReader, StateMachine } from "../ports.js";
+import type { SnapshotReader } from "../ports/snapshot-store.js";
+import type { StateMachine } from "../ports/state-machine.js";
 
 const READ_BYTES = 256 * 1024;
 /** The last chunk has at least this size, so that a reader that ignores a trailer works with every size of body. */

@@ -1,8 +1,8 @@
 // Decides what a start must do to bring a replica's state within its log. `doctor` asks the same of a stopped node. Pure.
 
+import type { Snapshot } from "../../../gen/eraftpb_pb.js";
 import type { LogIndex } from "../../core/types.js";
 import { BOOTSTRAP_INDEX } from "../membership/membership.js";
-import type { Snapshot } from "../ports.js";
 import { isBootstrap } from "./snapshot-bodies.js";
 
 export interface ReplicaPositions {

@@ -1,9 +1,9 @@
 // A node's events as an async iterable. Unlike a listener, which must return quickly, a consumer reads at its own pace.
 
+import type { Cancel } from "../../../util/clock.js";
 import { checkedSignal, onAbortOf } from "../../../util/shared-signal.js";
 import { shown } from "../../../util/shown.js";
 import { invalid, RaftNodeError } from "../errors.js";
-import type { Cancel } from "../ports.js";
 
 /** Options for an `EventStream`. */
 export interface EventStreamOptions {

@@ -1,10 +1,12 @@
 // Delivers a node's events to listeners and streams. Listeners run inside the node's cycle, so they must return quickly. Their
 // errors are logged and not rethrown. Streams can be read at any pace.
 
+import type { Cancel } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 import { withJson } from "../../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../../core/types.js";
 import type { Membership } from "../membership/membership.js";
-import type { Cancel, Logger, SpaceState } from "../ports.js";
+import type { SpaceState } from "../ports/log.js";
 import { BufferedEvents, type EventStream, type EventStreamOptions } from "./event-stream.js";
 import type { Divergence, NodeRole } from "./status.js";
 

@@ -3,7 +3,7 @@
 import type { ProgressStatus } from "../../core/status.js";
 import type { LogIndex, NodeId, StateRole, Term } from "../../core/types.js";
 import type { Membership } from "../membership/membership.js";
-import type { SpaceState } from "../ports.js";
+import type { SpaceState } from "../ports/log.js";
 import type { Impairment } from "./impairment.js";
 
 /** The range of log entries in which a replica's state began to differ from that of a majority. */

@@ -4,8 +4,8 @@
 import { randomFill } from "node:crypto";
 import { type Stats, statSync } from "node:fs";
 import { isAbsolute, resolve } from "node:path";
+import type { Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
-import type { Clock } from "../../runtime/ports.js";
 import { REBUILD_REMEDY, StorageFault } from "../storage-fault.js";
 import { syncFile } from "../storage-files.js";
 

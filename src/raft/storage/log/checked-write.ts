@@ -8,7 +8,7 @@ import { requireObject } from "../../core/input/values.js";
 import { type LogPositions, requireAppendable, requireKeepsVote } from "../../core/log/write-rules.js";
 import { copySnapshot, newConfState, newHardState, snapshotPosition } from "../../core/messages.js";
 import { type LogIndex, maxOf } from "../../core/types.js";
-import type { LogWrite } from "../../runtime/ports.js";
+import type { LogWrite } from "../../runtime/ports/log.js";
 
 /** What a log knows besides its entries. */
 export interface LogFacts {

@@ -1,10 +1,12 @@
 // The open file that the logs of all groups share. Coordinates writes, free space checks and file compaction.
 
 import { resolve } from "node:path";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
+import type { Logger } from "../../../util/logger.js";
 import { plainOptions } from "../../core/plain-options.js";
 import type { NodeId } from "../../core/types.js";
-import type { Cancel, Clock, Logger, SpaceState } from "../../runtime/ports.js";
+import type { SpaceState } from "../../runtime/ports/log.js";
 import type { FolderLock } from "../folder-lock.js";
 import type { FileUsage } from "../lmdb/file-usage.js";
 import { freeBytesOf, SpaceGuard, type SpaceLimits } from "../space-guard.js";

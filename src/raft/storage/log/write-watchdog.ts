@@ -1,7 +1,7 @@
 // Detects a stalled write. Writes are too frequent for a timer each, so a write only notes its start, and one timer checks the write
 // in flight. Only the time for which the disk has had the write counts.
 
-import type { Cancel, Clock } from "../../runtime/ports.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 
 /** If a timer is late by more than this fraction of the limit, the process or machine was paused. */
 const MAX_TIMER_DELAY = 0.25;

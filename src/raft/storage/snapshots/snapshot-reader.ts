@@ -3,7 +3,7 @@
 import { type FileHandle, open } from "node:fs/promises";
 import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
-import type { SnapshotReader } from "../../runtime/ports.js";
+import type { SnapshotReader } from "../../runtime/ports/snapshot-store.js";
 import { StorageFault } from "../storage-fault.js";
 import { damaged } from "./snapshot-file.js";
 

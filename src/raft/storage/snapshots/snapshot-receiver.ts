@@ -6,7 +6,7 @@ import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
 import { flushHandle } from "../../../util/flush-handle.js";
 import { SerialQueue } from "../../../util/serial-queue.js";
-import type { SnapshotReceiver } from "../../runtime/ports.js";
+import type { SnapshotReceiver } from "../../runtime/ports/snapshot-store.js";
 import { StorageFault } from "../storage-fault.js";
 import { syncFolder } from "../storage-files.js";
 import {

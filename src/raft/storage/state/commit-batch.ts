@@ -1,8 +1,8 @@
 // Commits one batch to the LMDB file of a state machine, and reports every failure as a StorageFault.
 
 import type { RootDatabase } from "lmdb";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import { messageOf } from "../../../util/thrown.js";
-import type { Cancel, Clock } from "../../runtime/ports.js";
 import { commitCause, type WrittenFile } from "../lmdb/written-file.js";
 import { WriteWatchdog } from "../log/write-watchdog.js";
 import { StorageFault } from "../storage-fault.js";

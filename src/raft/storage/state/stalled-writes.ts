@@ -3,8 +3,9 @@
 // only their folder shows where they belong.
 
 import { resolve, sep } from "node:path";
+import type { Cancel } from "../../../util/clock.js";
 import { EndListeners } from "../../../util/end-listeners.js";
-import type { Cancel, Logger } from "../../runtime/ports.js";
+import type { Logger } from "../../../util/logger.js";
 
 const waiting = new Set<AwaitedWrites>();
 

@@ -7,8 +7,8 @@
 // The first condition keeps a firewall or a proxy in front of a healthy peer from looking like a crash. A machine that falls silent
 // closes nothing, and is never detected here.
 
+import type { Clock } from "../../../util/clock.js";
 import type { NodeId } from "../../core/types.js";
-import type { Clock } from "../../runtime/ports.js";
 
 /** A connection that a peer has opened to this process. */
 export interface InboundConnection {

@@ -1,8 +1,8 @@
 // Notifies the groups of a process whether other processes are alive. A notification only records the fact: a group that has work
 // to do waits for its turn in `GroupQueue`.
 
+import type { Cancel, Clock } from "../../../util/clock.js";
 import type { NodeId } from "../../core/types.js";
-import type { Cancel, Clock } from "../../runtime/ports.js";
 
 export type LivenessListener = (id: NodeId, isAlive: boolean) => void;
 

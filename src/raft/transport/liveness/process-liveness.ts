@@ -13,8 +13,9 @@
 // Time is counted in ticks of this process, so a local stall does not count.
 
 import type { FailureClass } from "../../../rpc/transport-errors.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import type { NodeId } from "../../core/types.js";
-import type { Cancel, Clock, PeerLiveness } from "../../runtime/ports.js";
+import type { PeerLiveness } from "../../runtime/ports/transport.js";
 import { GroupQueue } from "../../shared/group-queue.js";
 import { LivenessNotifier } from "./liveness-notifier.js";
 

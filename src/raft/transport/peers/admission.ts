@@ -6,7 +6,7 @@ import { ErrorDetailSchema, NodeIdentitySchema } from "../../../gen/service_pb.j
 import { type Connection, connectionKey, isLoopback } from "../../../rpc/connection.js";
 import { isAddress } from "../../../rpc/dialing/address.js";
 import type { NodeId } from "../../core/types.js";
-import type { PeerInbox } from "../../runtime/ports.js";
+import type { PeerInbox } from "../../runtime/ports/transport.js";
 import {
   ADDRESS_HEADER,
   CLUSTER_HEADER,

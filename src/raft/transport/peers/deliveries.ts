@@ -7,8 +7,8 @@ import { CallErrorSchema, type GroupRejection } from "../../../gen/service_pb.js
 import { RpcMetrics } from "../../../rpc/dialing/rpc-metrics.js";
 import { classifyFailure, type FailureClass } from "../../../rpc/transport-errors.js";
 import { connectErrorOf } from "../../../rpc/wire/call-error.js";
+import type { Clock } from "../../../util/clock.js";
 import type { NodeId } from "../../core/types.js";
-import type { Clock } from "../../runtime/ports.js";
 import type { Outcome } from "../carriers/carrier.js";
 import { isUnknownGroup } from "../group-routing.js";
 import { BufferPool } from "../wire/buffer-pool.js";

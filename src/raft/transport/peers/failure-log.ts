@@ -3,8 +3,9 @@
 // alternately accepts and refuses calls.
 
 import { classifyFailure, describeError, type FailureClass } from "../../../rpc/transport-errors.js";
+import type { Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 import type { NodeId } from "../../core/types.js";
-import type { Clock, Logger } from "../../runtime/ports.js";
 
 /** A restart of the peer takes less. */
 const NEEDS_ACTION_AFTER_MS = 60_000;

@@ -2,8 +2,9 @@
 // sender would learn why this node never joins or catches up.
 
 import type { Message } from "../../../gen/eraftpb_pb.js";
+import type { Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 import { messageOf } from "../../../util/thrown.js";
-import type { Clock, Logger } from "../../runtime/ports.js";
 
 /** A sender repeats a rejected envelope at every tick. */
 const WARN_EVERY_MS = 60_000;

@@ -1,9 +1,11 @@
 // The groups that are open in this process, as the network sees them.
 
+import type { Message } from "../../../gen/eraftpb_pb.js";
 import { peerAddressProblem } from "../../../rpc/dialing/address.js";
 import type { TransportError } from "../../../rpc/transport-errors.js";
 import type { GroupId, NodeId } from "../../core/types.js";
-import type { Message, PeerInbox, PeerTransport, SnapshotStore } from "../../runtime/ports.js";
+import type { SnapshotStore } from "../../runtime/ports/snapshot-store.js";
+import type { PeerInbox, PeerTransport } from "../../runtime/ports/transport.js";
 import type { Addresses } from "./address-book.js";
 import type { SendingGroup } from "./group-queues.js";
 

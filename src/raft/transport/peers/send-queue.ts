@@ -2,7 +2,7 @@
 // of the in-flight limit is used. The peer is then busy or distant, and messages wait briefly for a confirmation, so that the
 // remaining envelopes are larger and evenly spaced.
 
-import type { Cancel, Clock } from "../../runtime/ports.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import type { TransportLimits } from "../limits.js";
 import type { Deliveries, OnSettled } from "./deliveries.js";
 import type { Channel } from "./envelope-channel.js";

@@ -3,7 +3,7 @@
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { connectionKey } from "../../../rpc/connection.js";
 import type { NodeId } from "../../core/types.js";
-import type { PeerInbox } from "../../runtime/ports.js";
+import type { PeerInbox } from "../../runtime/ports/transport.js";
 import type { InboundConnection } from "../liveness/crash-detector.js";
 import type { ReceivedMetrics } from "../transport-metrics.js";
 import {

@@ -1,7 +1,7 @@
 // Limits a byte rate. All outgoing snapshots share one limiter, so the limit applies to their total.
 
+import type { Clock } from "../../../util/clock.js";
 import { delay } from "../../../util/delay.js";
-import type { Clock } from "../../runtime/ports.js";
 
 export class RateLimiter {
   #dueAtMs: number;

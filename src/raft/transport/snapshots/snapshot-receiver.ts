@@ -12,8 +12,10 @@ import {
 } from "../../../gen/service_pb.js";
 import { StallWatch } from "../../../rpc/sessions/stall-watch.js";
 import { describeError, TransportError } from "../../../rpc/transport-errors.js";
+import type { Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 import type { NodeId } from "../../core/types.js";
-import type { Clock, Logger, SnapshotReceiver } from "../../runtime/ports.js";
+import type { SnapshotReceiver } from "../../runtime/ports/snapshot-store.js";
 import { groupField } from "../headers.js";
 import type { TransportLimits } from "../limits.js";
 import { requireMember, type Sender } from "../peers/admission.js";

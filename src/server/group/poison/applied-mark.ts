@@ -16,7 +16,8 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import type { LogIndex } from "../../../raft/core/types.js";
-import type { Cancel, Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 
 const FILE_NAME = "applied";
 /** A node may have more groups than file descriptors. */

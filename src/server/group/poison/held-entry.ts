@@ -3,9 +3,10 @@
 
 import { EntryStanding, SkipEntryStepRequest_Step as Step } from "../../../gen/service_pb.js";
 import type { LogIndex } from "../../../raft/core/types.js";
-import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import { type Backoff, fullBackoffMs } from "../../../util/backoff.js";
+import type { Clock } from "../../../util/clock.js";
 import { delay } from "../../../util/delay.js";
+import type { Logger } from "../../../util/logger.js";
 import {
   askMembers,
   hasLeaderApplied,

@@ -2,7 +2,7 @@
 // keeps voting and the other groups of its node keep running. Entries that arrive after the start are not watched. It waits in the
 // same way, but at once, in front of a command that has exceeded a limit of this process.
 
-import { EntryType } from "../../../gen/eraftpb_pb.js";
+import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
 import { EntryStanding } from "../../../gen/service_pb.js";
 import { RuntimeLimitExceeded, WrongRelease } from "../../../machine/errors.js";
 import { SKIPPED_OUTCOME } from "../../../machine/ledger/entry-format.js";
@@ -12,16 +12,13 @@ import { NO_BYTES } from "../../../raft/core/messages.js";
 import { type GroupId, type LogIndex, maxOf } from "../../../raft/core/types.js";
 import { adviceOf, type Remedy, remedy } from "../../../raft/remedies/remedy.js";
 import type { ApplyGuard } from "../../../raft/runtime/apply/apply-guard.js";
-import type {
-  Clock,
-  DurableLog,
-  Entry,
-  Logger,
-  SnapshotStore,
-  StateMachine,
-} from "../../../raft/runtime/ports.js";
+import type { DurableLog } from "../../../raft/runtime/ports/log.js";
+import type { SnapshotStore } from "../../../raft/runtime/ports/snapshot-store.js";
+import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import { StorageFault } from "../../../raft/storage/storage-fault.js";
+import type { Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
+import type { Logger } from "../../../util/logger.js";
 import { SerialQueue } from "../../../util/serial-queue.js";
 import { Wakeup } from "../../../util/wakeup.js";
 import type { SkipAudit, SkippingReplica } from "../../services/skip-entry.js";

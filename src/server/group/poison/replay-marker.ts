@@ -4,7 +4,7 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { LogIndex } from "../../../raft/core/types.js";
-import type { Logger } from "../../../raft/runtime/ports.js";
+import type { Logger } from "../../../util/logger.js";
 
 const FILE_NAME = "applying";
 const FORMAT = /^(\d{1,20}) (\d{1,20}) (\d{1,3}) (\d{1,20}) (\d{1,20})\n$/;

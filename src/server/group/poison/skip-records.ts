@@ -2,9 +2,9 @@
 
 import { join } from "node:path";
 import type { LogIndex } from "../../../raft/core/types.js";
-import type { Logger } from "../../../raft/runtime/ports.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { isMissing, makeFolderDurable } from "../../../raft/storage/storage-files.js";
+import type { Logger } from "../../../util/logger.js";
 import { SerialQueue } from "../../../util/serial-queue.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import type { SkipAudit } from "../../services/skip-entry.js";

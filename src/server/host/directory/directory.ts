@@ -12,8 +12,8 @@ import {
 } from "../../../gen/service_pb.js";
 import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
 import { invalid } from "../../../raft/runtime/errors.js";
-import type { Logger } from "../../../raft/runtime/ports.js";
 import { requireDialable } from "../../../rpc/dialing/address.js";
+import type { Logger } from "../../../util/logger.js";
 import { SerialQueue } from "../../../util/serial-queue.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { advertisedAddress } from "../../process/addresses.js";

@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type CompactRequest, type CompactResponse, CompactResponseSchema } from "../../../gen/service_pb.js";
 import { invalid } from "../../../raft/runtime/errors.js";
-import type { StateMachine } from "../../../raft/runtime/ports.js";
+import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import type { HostProcess } from "../../process/host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 

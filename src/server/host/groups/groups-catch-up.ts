@@ -2,9 +2,10 @@
 // rolling restart must not stop the next process before then.
 
 import type { GroupId } from "../../../raft/core/types.js";
-import type { Clock, StateMachine } from "../../../raft/runtime/ports.js";
+import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
 import type { GroupQueue } from "../../../raft/shared/group-queue.js";
+import type { Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
 import { CatchUp } from "../../services/monitoring/readiness.js";
 import type { ExpectedGroups } from "./expected-groups.js";

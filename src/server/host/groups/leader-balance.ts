@@ -5,10 +5,12 @@ import type { ProgressStatus } from "../../../raft/core/status.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
-import type { Cancel, Clock, Logger, PeerLiveness } from "../../../raft/runtime/ports.js";
+import type { PeerLiveness } from "../../../raft/runtime/ports/transport.js";
 import { canTakeOver } from "../../../raft/runtime/requests/transfer.js";
 import type { NodeStatus } from "../../../raft/runtime/status/status.js";
 import type { GroupQueue } from "../../../raft/shared/group-queue.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { preferredLeader } from "../../group/preferred-leader.js";
 

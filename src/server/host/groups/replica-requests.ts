@@ -11,7 +11,7 @@ import {
 import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import { BootstrapMismatch, invalid } from "../../../raft/runtime/errors.js";
 import { refused } from "../../../raft/runtime/membership/membership-change.js";
-import type { StateMachine } from "../../../raft/runtime/ports.js";
+import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { checkMembers, memberList, readMembers } from "../../process/node-options.js";
 import { membershipMessage } from "../../services/membership/membership-message.js";

@@ -6,7 +6,7 @@ import { restoredStateId } from "../../../raft/runtime/bootstrap/bootstrap-id.js
 import { invalid } from "../../../raft/runtime/errors.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../../raft/runtime/membership/membership.js";
 import { refused } from "../../../raft/runtime/membership/membership-change.js";
-import type { StateMachine } from "../../../raft/runtime/ports.js";
+import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import { requireDialable } from "../../../rpc/dialing/address.js";
 import { crc32 } from "../../../util/checksum.js";
 import { messageOf } from "../../../util/thrown.js";

@@ -8,7 +8,7 @@ import { bootstrapIdOf, splitStateId } from "../../../raft/runtime/bootstrap/boo
 import type { InitialMember } from "../../../raft/runtime/bootstrap/initialize.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
-import type { StateMachine } from "../../../raft/runtime/ports.js";
+import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { SnapshotBody } from "../../group/group-startup.js";
 import type { StartedNode } from "../../group/start-node.js";

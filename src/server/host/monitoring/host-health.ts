@@ -11,7 +11,7 @@ import { RaftHostService } from "../../../gen/service_pb.js";
 import { NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
 import type { GroupId } from "../../../raft/core/types.js";
 import { ShuttingDown } from "../../../raft/routing/errors.js";
-import type { StateMachine } from "../../../raft/runtime/ports.js";
+import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import { unknownGroup } from "../../../raft/transport/group-routing.js";
 import { parseGroupId } from "../../../raft/transport/headers.js";
 import type { Routes } from "../../../rpc/calls/routing.js";

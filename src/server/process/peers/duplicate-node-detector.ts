@@ -3,7 +3,8 @@
 // lost, but the cluster has one node less than it seems.
 
 import { type NodeId, sortedIds } from "../../../raft/core/types.js";
-import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 
 export interface DuplicateNodeDetectorOptions {
   readonly clock: Clock;

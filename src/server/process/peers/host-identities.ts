@@ -11,7 +11,8 @@ import {
   memberIds,
   membershipOf,
 } from "../../../raft/runtime/membership/membership.js";
-import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 import { FolderEpoch } from "./folder-epoch.js";
 import { MemberIdentities, type Rejection } from "./member-identities.js";
 

@@ -3,10 +3,11 @@
 import type { SecureClientSessionOptions } from "node:http2";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import { DataLossDetected } from "../../../raft/runtime/errors.js";
-import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import { createHostTransport, type HostTransport } from "../../../raft/transport/host-transport.js";
 import { ReceivedMetrics } from "../../../raft/transport/transport-metrics.js";
 import type { Cleanup } from "../../../util/cleanup.js";
+import type { Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 import { advertisedAddress } from "../addresses.js";
 import { logFolder } from "../host-folder.js";
 import type { ListeningOptions } from "../host-options.js";

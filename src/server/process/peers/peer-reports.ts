@@ -4,8 +4,9 @@
 import type { MetricsResponse } from "../../../gen/service_pb.js";
 import type { MemberReport } from "../../../machine/sending/replica-port.js";
 import type { NodeId } from "../../../raft/core/types.js";
-import type { Clock, PeerLiveness } from "../../../raft/runtime/ports.js";
+import type { PeerLiveness } from "../../../raft/runtime/ports/transport.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
+import type { Clock } from "../../../util/clock.js";
 import { memberMetrics } from "../../services/query-peer.js";
 
 const RESPONSE_TIMEOUT_MS = 1_000;

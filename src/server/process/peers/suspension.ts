@@ -5,8 +5,9 @@
 import { join } from "node:path";
 import { formatRecords, parseRecords, type Report } from "../../../protocol/folder-records.js";
 import type { NodeId } from "../../../raft/core/types.js";
-import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
+import type { Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { overrules } from "./disputes.js";
 

@@ -2,7 +2,7 @@
 // Members reveal only hashes. A caller can prompt a question, but chooses neither its contents nor its recipient.
 
 import type { WhoAmIResponse } from "../../../gen/service_pb.js";
-import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import { delay } from "../../../util/delay.js";
 import { SharedWork } from "./shared-work.js";
 

@@ -10,9 +10,9 @@ import { ChangesCompacted, predatesDatabase } from "../../../protocol/typed/erro
 import { encodeValue } from "../../../protocol/values/plain-data.js";
 import type { LogIndex, NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { Clock } from "../../../raft/runtime/ports.js";
 import { errorOfKind } from "../../../rpc/failure-detail.js";
 import { abortedWith } from "../../../util/aborted-with.js";
+import type { Clock } from "../../../util/clock.js";
 import { waitsFor } from "../../../util/delay.js";
 import { spreadIdleMs } from "../../../util/spread.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";

@@ -1,7 +1,7 @@
 // Asks `expose.authorize` again while a view or a feed is open, so that a stream does not outlive its reader's permission.
 
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 
 /** Together with the time that the hook gets, this is less than a minute. */
 const INTERVAL_MS = 50_000;

@@ -2,8 +2,8 @@
 
 import type { NodeId } from "../../../raft/core/types.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
-import type { Clock } from "../../../raft/runtime/ports.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
+import type { Clock } from "../../../util/clock.js";
 import { memberMetrics } from "../query-peer.js";
 
 export interface ClientsAddressesOptions {

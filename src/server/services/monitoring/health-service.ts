@@ -2,7 +2,7 @@
 
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
 import { Health, HealthCheckResponse_ServingStatus } from "../../../gen/grpc/health/v1/health_pb.js";
-import type { Clock } from "../../../raft/runtime/ports.js";
+import type { Clock } from "../../../util/clock.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { StreamLimit } from "../stream-limit.js";
 import type { Readiness, ReadinessReports } from "./readiness.js";

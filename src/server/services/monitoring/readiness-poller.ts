@@ -1,6 +1,6 @@
 // Checks a node's readiness on one timer for any number of followers. The timer runs only while there are any.
 
-import type { Clock } from "../../../raft/runtime/ports.js";
+import type { Clock } from "../../../util/clock.js";
 import { delay } from "../../../util/delay.js";
 import { Bag } from "../../../util/ring-map.js";
 import { onAbortOf } from "../../../util/shared-signal.js";

@@ -11,7 +11,7 @@ import {
   SessionProblem,
 } from "../../../gen/records/store_pb.js";
 import { assertNever } from "../../../raft/core/errors.js";
-import type { Command } from "../../../raft/runtime/ports.js";
+import type { Command } from "../../../raft/runtime/ports/state-machine.js";
 import type { Work } from "../../../util/work.js";
 import { hasFeature } from "../kv-formats.js";
 import type { KvSessions } from "../metadata/kv-sessions.js";

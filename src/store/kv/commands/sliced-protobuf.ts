@@ -17,11 +17,11 @@ import type { Transport } from "@connectrpc/connect";
 import type { TxnResponse } from "../../../gen/etcd/rpc_pb.js";
 import type { KvResult } from "../../../gen/records/store_pb.js";
 import type { TxnResponse as OwnTxnResponse } from "../../../gen/service_pb.js";
-import type { Clock } from "../../../raft/runtime/ports.js";
 import { callUnary } from "../../../rpc/dialing/unary.js";
 import { withEncoder } from "../../../rpc/protocols/shared-encoding.js";
 import { ByteChain } from "../../../rpc/wire/byte-chain.js";
 import type { ForwardOptions } from "../../../server/services/leader/forwarding.js";
+import type { Clock } from "../../../util/clock.js";
 import { decodeMessage, encodeMessage } from "../../../util/protobuf/codec.js";
 import { runInTurns, type Work } from "../../../util/work.js";
 

@@ -5,7 +5,7 @@
 import { fromBinary } from "@bufbuild/protobuf";
 import { KvAuthSchema, KvLeaseSchema, type KvStoreState } from "../../../gen/records/store_pb.js";
 import { shortText } from "../../../raft/runtime/comparison/inspection.js";
-import type { ContentRecord } from "../../../raft/runtime/ports.js";
+import type { ContentRecord } from "../../../raft/runtime/ports/state-machine.js";
 import { parseMetadataKey } from "../metadata/kv-metadata.js";
 import { bodyOf } from "../tables/kv-record-codec.js";
 import { readRecord } from "../tables/kv-wire.js";

@@ -3,7 +3,8 @@
 
 import { InvariantViolation } from "../../../raft/core/errors.js";
 import type { LogIndex } from "../../../raft/core/types.js";
-import type { SnapshotSink, StateContents, StateMachineSnapshot } from "../../../raft/runtime/ports.js";
+import type { SnapshotSink } from "../../../raft/runtime/ports/snapshot-store.js";
+import type { StateContents, StateMachineSnapshot } from "../../../raft/runtime/ports/state-machine.js";
 import { toError } from "../../../util/thrown.js";
 import { CONTENTS_FORMAT, describeStoreRecord, storeRecords } from "./kv-contents.js";
 import { writeSnapshot } from "./kv-snapshot-format.js";

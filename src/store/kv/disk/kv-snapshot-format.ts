@@ -16,7 +16,7 @@ import {
   KvSnapshotTrailerSchema,
   type KvStoreState,
 } from "../../../gen/records/store_pb.js";
-import type { SnapshotSink } from "../../../raft/runtime/ports.js";
+import type { SnapshotSink } from "../../../raft/runtime/ports/snapshot-store.js";
 import { verifiedBody } from "../../../raft/storage/state/row-checksum.js";
 import { describeFault, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { crc32 } from "../../../util/checksum.js";

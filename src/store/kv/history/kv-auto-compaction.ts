@@ -2,7 +2,8 @@
 // compactions. To know the age of revisions, it records the time in the store now and then.
 
 import type { KvRevisionTime } from "../../../gen/records/store_pb.js";
-import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { Clock } from "../../../util/clock.js";
+import type { Logger } from "../../../util/logger.js";
 import { hasFeature } from "../kv-formats.js";
 import { RevisionTimes } from "../metadata/revision-times.js";
 

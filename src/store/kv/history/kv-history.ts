@@ -5,7 +5,7 @@ import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { defined } from "../../../raft/core/defined.js";
 import { maxOf, minOf } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
-import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import { systemClock } from "../../../util/system-clock.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { type Change, positionAfter, withoutPrevious } from "../tables/change-pages.js";

@@ -1,6 +1,6 @@
 // The waiting watches, indexed by their keys, so that a change costs nothing for the watches of other keys.
 
-import type { Cancel } from "../../../raft/runtime/ports.js";
+import type { Cancel } from "../../../util/clock.js";
 import { type Interval, IntervalTree } from "../../../util/interval-tree.js";
 import { keyBytes } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";

@@ -6,7 +6,7 @@ import { type WatchResponse, WatchResponseSchema } from "../../../gen/service_pb
 import { maxOf } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import { spreadIdleMs } from "../../../util/spread.js";
 import { MemoryShortage } from "../ranges/read-memory.js";
 import { readPart, type WatchPosition, type WatchQuery } from "./watch-reads.js";

@@ -4,7 +4,7 @@
 // After a round of many watches, the next round waits in proportion to their number. Writes proceed meanwhile, and each watch then
 // sends their events in one response, which costs both sides far less than a response for each.
 
-import type { Clock } from "../../../raft/runtime/ports.js";
+import type { Clock } from "../../../util/clock.js";
 import { Lane } from "../../../util/lane.js";
 
 /** A response takes less than this, so that watches leave most of the time to writes and other calls. */

@@ -14,7 +14,7 @@ import {
 } from "../../../gen/records/store_pb.js";
 import { assertNever } from "../../../raft/core/errors.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
-import type { Cancel } from "../../../raft/runtime/ports.js";
+import type { Cancel } from "../../../util/clock.js";
 import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES, MAX_AUTH_NAME_BYTES, MAX_LOGIN_KEYS } from "../kv-limits.js";
 
 export const ROOT = "root";

@@ -3,7 +3,7 @@
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { KvLeaseSchema } from "../../../gen/records/store_pb.js";
-import type { Cancel } from "../../../raft/runtime/ports.js";
+import type { Cancel } from "../../../util/clock.js";
 import { type CommandLimits, MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../kv-limits.js";
 import type { MetadataChange } from "./kv-metadata.js";
 import { LeaseKeys, type ReadonlyLeaseKeys } from "./lease-keys.js";

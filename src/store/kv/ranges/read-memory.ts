@@ -2,8 +2,8 @@
 // waits, and then starts over: a read that waited with half of its response could block all others.
 
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { Clock } from "../../../raft/runtime/ports.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
+import type { Clock } from "../../../util/clock.js";
 import { Lane } from "../../../util/lane.js";
 import { type Cancellable, runInSlices, type Work } from "../../../util/work.js";
 

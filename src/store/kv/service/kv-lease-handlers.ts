@@ -23,9 +23,9 @@ import {
 } from "../../../gen/service_pb.js";
 import { durationMs, longMs, shortMs } from "../../../protocol/long-duration.js";
 import { refuseIf } from "../../../raft/runtime/errors.js";
-import type { Clock } from "../../../raft/runtime/ports.js";
 import { callUnary } from "../../../rpc/dialing/unary.js";
 import type { LeaderCalls } from "../../../server/services/leader/leader-calls.js";
+import type { Clock } from "../../../util/clock.js";
 import { mapInSlices, runInTurns } from "../../../util/work.js";
 import { encodeGrantLease, encodeRevokeLease } from "../commands/kv-command.js";
 import { forwardInSlices, preEncoded } from "../commands/sliced-protobuf.js";

@@ -19,12 +19,12 @@ import {
 import { reasonOf } from "../../../protocol/connect-errors.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { invalid, RaftNodeError, refuseIf } from "../../../raft/runtime/errors.js";
-import type { Clock } from "../../../raft/runtime/ports.js";
 import { callUnary } from "../../../rpc/dialing/unary.js";
 import { responseMemoryOf } from "../../../rpc/memory/reservation.js";
 import type { CommandFormatMonitor } from "../../../server/services/command-formats.js";
 import type { LeaderOperation } from "../../../server/services/leader/forwarding.js";
 import type { LeaderCalls } from "../../../server/services/leader/leader-calls.js";
+import type { Clock } from "../../../util/clock.js";
 import { systemClock } from "../../../util/system-clock.js";
 import { runInTurns } from "../../../util/work.js";
 import { encodeDelete, encodeDeleteRange, encodeSet, encodeTxn } from "../commands/kv-command.js";

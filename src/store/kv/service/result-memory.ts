@@ -2,8 +2,8 @@
 // or not there is memory for it. The size is estimated from the current state.
 
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { Clock } from "../../../raft/runtime/ports.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
+import type { Clock } from "../../../util/clock.js";
 import type { Cancellable, Work } from "../../../util/work.js";
 import type { KvReadView } from "../kv-state.js";
 import type { KvStateMachine } from "../kv-state-machine.js";

@@ -6,7 +6,7 @@ import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../../../src/machine/index.js";
 import { encodeValue } from "../../../../src/protocol/values/plain-data.js";
-import type { StateMachine } from "../../../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { propertyRuns } from "../../../support/property.js";
 import { copyState, inChunks, snapshotOf, standalone } from "../../support.js";
 import { EDITS, edit, editor, initial } from "./edits.js";

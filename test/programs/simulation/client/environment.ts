@@ -1,8 +1,8 @@
 // Replaces time and randomness for the product's client: its globals, src/util/system-clock.ts and node:crypto. Client
 // programs are never frozen, and their clocks do not drift.
 
-import type { Clock } from "../../../../src/raft/runtime/ports.js";
 import type { Event, Scheduler } from "../../../../src/testing/time/scheduler.js";
+import type { Clock } from "../../../../src/util/clock.js";
 
 let scheduler: Scheduler | undefined;
 let drawn = 0;

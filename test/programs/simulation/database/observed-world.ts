@@ -3,8 +3,8 @@
 
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { DEFAULT_TICK_INTERVAL_MS, SILENT } from "../../../../src/raft/runtime/options.js";
-import type { Logger } from "../../../../src/raft/runtime/ports.js";
 import { World } from "../../../../src/testing/cluster/world.js";
+import type { Logger } from "../../../../src/util/logger.js";
 
 /** Maps each effect to the event of the trace that shows it. */
 const EVENTS = Object.entries({

@@ -12,7 +12,7 @@ import { Outcome, outcomeText } from "../../../../src/machine/ledger/entry-forma
 import { decodeWrites } from "../../../../src/machine/ledger/writes-entry.js";
 import type { LogIndex, NodeId, Term } from "../../../../src/raft/core/types.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
-import type { StateMachine } from "../../../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { intercept } from "../../../../src/testing/cluster/intercept.js";
 import type { MachineDriver } from "../../../../src/testing/cluster/machine-driver.js";
 import type { TestReplica } from "../../../../src/testing/cluster/test-replica.js";

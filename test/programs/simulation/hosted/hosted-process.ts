@@ -3,7 +3,7 @@
 
 import type { Message } from "../../../../src/gen/eraftpb_pb.js";
 import { readInvitation } from "../../../../src/raft/runtime/bootstrap/readmission.js";
-import type { Logger, StateMachine } from "../../../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { GroupQueue } from "../../../../src/raft/shared/group-queue.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { UnknownGroups } from "../../../../src/raft/transport/peers/unknown-groups.js";
@@ -13,6 +13,7 @@ import type { HostProcess } from "../../../../src/server/process/host-process.js
 import { ProcessClock } from "../../../../src/testing/time/process-clock.js";
 import { Process, type Scheduler } from "../../../../src/testing/time/scheduler.js";
 import { Cleanup } from "../../../../src/util/cleanup.js";
+import type { Logger } from "../../../../src/util/logger.js";
 import type { Machine, Tenant } from "../machine.js";
 import type { Replica } from "./replica.js";
 

@@ -10,7 +10,7 @@ import {
   BOOTSTRAP_TERM,
   isMember,
 } from "../../../../src/raft/runtime/membership/membership.js";
-import type { Command } from "../../../../src/raft/runtime/ports.js";
+import type { Command } from "../../../../src/raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { tombstoneFor } from "../../../../src/raft/storage/group-logs.js";
 import { LmdbStorage } from "../../../../src/raft/storage/lmdb-storage.js";

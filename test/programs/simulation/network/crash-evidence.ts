@@ -1,12 +1,13 @@
 // Runs the production crash detector on the simulated network, where nodes learn of crashes from closed or refused connections.
 
 import type { NodeId } from "../../../../src/raft/core/types.js";
-import type { Clock, PeerInbox } from "../../../../src/raft/runtime/ports.js";
+import type { PeerInbox } from "../../../../src/raft/runtime/ports/transport.js";
 import {
   CrashDetector,
   type InboundConnection,
 } from "../../../../src/raft/transport/liveness/crash-detector.js";
 import type { Process } from "../../../../src/testing/time/scheduler.js";
+import type { Clock } from "../../../../src/util/clock.js";
 import { tookEffect } from "../effects.js";
 import type { Network } from "./network.js";
 

@@ -1,10 +1,11 @@
 // Runs the production process liveness tracker, with its heartbeats on the simulated network.
 
 import type { NodeId } from "../../../../src/raft/core/types.js";
-import type { Cancel, Clock, PeerLiveness } from "../../../../src/raft/runtime/ports.js";
+import type { PeerLiveness } from "../../../../src/raft/runtime/ports/transport.js";
 import { GroupQueue } from "../../../../src/raft/shared/group-queue.js";
 import { ProcessLiveness } from "../../../../src/raft/transport/liveness/process-liveness.js";
 import type { Process } from "../../../../src/testing/time/scheduler.js";
+import type { Cancel, Clock } from "../../../../src/util/clock.js";
 import type { Network } from "./network.js";
 
 export interface MachineLivenessOptions {

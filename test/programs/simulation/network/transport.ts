@@ -7,13 +7,8 @@ import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js
 import { SendRaftMessageRequestSchema } from "../../../../src/gen/service_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
-import type {
-  Clock,
-  Logger,
-  PeerInbox,
-  PeerTransport,
-  SnapshotStore,
-} from "../../../../src/raft/runtime/ports.js";
+import type { SnapshotStore } from "../../../../src/raft/runtime/ports/snapshot-store.js";
+import type { PeerInbox, PeerTransport } from "../../../../src/raft/runtime/ports/transport.js";
 import { transportLimits } from "../../../../src/raft/transport/limits.js";
 import { FailureLog } from "../../../../src/raft/transport/peers/failure-log.js";
 import type { SendingGroup } from "../../../../src/raft/transport/peers/group-queues.js";
@@ -21,6 +16,8 @@ import { PeerSender } from "../../../../src/raft/transport/peers/peer-sender.js"
 import { decodeMessage, encodeMessages } from "../../../../src/raft/transport/wire/envelope.js";
 import { TransportError } from "../../../../src/rpc/transport-errors.js";
 import type { Process } from "../../../../src/testing/time/scheduler.js";
+import type { Clock } from "../../../../src/util/clock.js";
+import type { Logger } from "../../../../src/util/logger.js";
 import { CrashEvidence } from "./crash-evidence.js";
 import type { Network } from "./network.js";
 

@@ -2,7 +2,7 @@
 
 import { snapshotPosition } from "../../../../src/raft/core/messages.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
-import type { SnapshotReader } from "../../../../src/raft/runtime/ports.js";
+import type { SnapshotReader } from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { decodeRows } from "./judge.js";
 import type { Parts } from "./member.js";

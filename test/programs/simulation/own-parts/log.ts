@@ -1,13 +1,9 @@
 // A log that groups its writes, defers those that it may, runs out of space and fails. It asserts the promises of `DurableLog`.
 
+import type { Snapshot } from "../../../../src/gen/eraftpb_pb.js";
+import type { MembershipRecord } from "../../../../src/gen/records/raft_pb.js";
 import type { LogIndex } from "../../../../src/raft/core/types.js";
-import type {
-  LogWrite,
-  MembershipRecord,
-  Snapshot,
-  SpaceState,
-  SpaceWatch,
-} from "../../../../src/raft/runtime/ports.js";
+import type { LogWrite, SpaceState, SpaceWatch } from "../../../../src/raft/runtime/ports/log.js";
 import { MemoryLog, type MemoryLogOptions } from "../../../../src/testing/memory-log.js";
 import { toError } from "../../../../src/util/thrown.js";
 import type { Run } from "./run.js";

@@ -2,14 +2,14 @@
 
 import type { LogIndex } from "../../../../src/raft/core/types.js";
 import { invalid, RaftNodeError } from "../../../../src/raft/runtime/errors.js";
+import type { DurableLog } from "../../../../src/raft/runtime/ports/log.js";
 import type {
   AppendPosition,
   Command,
-  DurableLog,
   StateContents,
   StateMachine,
   StateMachineSnapshot,
-} from "../../../../src/raft/runtime/ports.js";
+} from "../../../../src/raft/runtime/ports/state-machine.js";
 import { crc32 } from "../../../../src/util/checksum.js";
 import { decodeRows, type State } from "./judge.js";
 import { MachineState, type StateDisk } from "./machine-state.js";

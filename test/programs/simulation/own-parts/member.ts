@@ -5,9 +5,9 @@ import type { InitialMember } from "../../../../src/raft/runtime/bootstrap/initi
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
 import { BOOTSTRAP_INDEX } from "../../../../src/raft/runtime/membership/membership.js";
 import type { RaftNodeOptions } from "../../../../src/raft/runtime/options.js";
-import type { Logger } from "../../../../src/raft/runtime/ports.js";
 import { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
+import type { Logger } from "../../../../src/util/logger.js";
 import { MachineLiveness } from "../network/process-liveness.js";
 import { BLANK } from "./judge.js";
 import { AwkwardLog } from "./log.js";

@@ -1,5 +1,5 @@
 // One seed of nodes whose state machine, log, snapshot store and transport are a user's own. The parts do all that
-// src/raft/runtime/ports.ts allows, and assert all that it promises. At the end the faults stop, and the group must serve again.
+// src/raft/runtime/ports allows, and assert all that it promises. At the end the faults stop, and the group must serve again.
 
 import { toError } from "../../../../src/util/thrown.js";
 import type { DatabaseOutcome } from "../database/simulation.js";

@@ -1,19 +1,17 @@
 // A snapshot store whose calls are slow or fail, and whose reads are short. It asserts the promises of `SnapshotStore`. The
 // simulated transport uses its disk directly, so all calls come from the node.
 
+import type { Snapshot, SnapshotMetadata } from "../../../../src/gen/eraftpb_pb.js";
+import type { MembershipRecord, SnapshotDescriptor } from "../../../../src/gen/records/raft_pb.js";
 import { snapshotPosition } from "../../../../src/raft/core/messages.js";
 import type { LogIndex } from "../../../../src/raft/core/types.js";
+import type { DurableLog } from "../../../../src/raft/runtime/ports/log.js";
 import type {
-  DurableLog,
-  MembershipRecord,
-  Snapshot,
-  SnapshotDescriptor,
-  SnapshotMetadata,
   SnapshotReader,
   SnapshotReceiver,
   SnapshotSink,
   SnapshotStore,
-} from "../../../../src/raft/runtime/ports.js";
+} from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import { descriptorOf } from "../../../../src/raft/runtime/snapshots/snapshot-bodies.js";
 import type { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import { decodeRows } from "./judge.js";

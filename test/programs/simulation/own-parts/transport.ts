@@ -3,7 +3,8 @@
 import { toBinary } from "@bufbuild/protobuf";
 import { type Message, MessageSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
-import type { PeerInbox, PeerTransport, SnapshotStore } from "../../../../src/raft/runtime/ports.js";
+import type { SnapshotStore } from "../../../../src/raft/runtime/ports/snapshot-store.js";
+import type { PeerInbox, PeerTransport } from "../../../../src/raft/runtime/ports/transport.js";
 import type { Run } from "./run.js";
 
 export function awkwardTransport(run: Run, inbox: PeerInbox, snapshots: SnapshotStore): PeerTransport {

@@ -1,11 +1,11 @@
 // The snapshots and the contents of the awkward machine. They assert how the node writes, reads and releases them.
 
+import type { SnapshotSink } from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import type {
   ContentRecord,
-  SnapshotSink,
   StateContents,
   StateMachineSnapshot,
-} from "../../../../src/raft/runtime/ports.js";
+} from "../../../../src/raft/runtime/ports/state-machine.js";
 import { encodeRows } from "./judge.js";
 import type { MachineState } from "./machine-state.js";
 import type { Run } from "./run.js";

@@ -3,11 +3,13 @@
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
-import type { Clock, PeerInbox, PeerTransport, SnapshotStore } from "../../../../src/raft/runtime/ports.js";
+import type { SnapshotStore } from "../../../../src/raft/runtime/ports/snapshot-store.js";
+import type { PeerInbox, PeerTransport } from "../../../../src/raft/runtime/ports/transport.js";
 import { admit } from "../../../../src/server/discovery/admission.js";
 import type { DiscoveryPeers } from "../../../../src/server/discovery/ports.js";
 import type { MemberAddress } from "../../../../src/server/services/membership/reachability.js";
 import { MemoryNetwork } from "../../../../src/testing/memory-network.js";
+import type { Clock } from "../../../../src/util/clock.js";
 import type { Judge } from "./judge.js";
 import type { Pod, Run } from "./pod.js";
 

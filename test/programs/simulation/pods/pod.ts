@@ -1,10 +1,11 @@
 // One pod: an address, a volume, and a process that runs the real node and the real discovery on them.
 
+import type { HardState } from "../../../../src/gen/eraftpb_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
 import { BOOTSTRAP_INDEX } from "../../../../src/raft/runtime/membership/membership.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
-import type { DurableLog, HardState } from "../../../../src/raft/runtime/ports.js";
+import type { DurableLog } from "../../../../src/raft/runtime/ports/log.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { Discovery } from "../../../../src/server/discovery/discovery.js";
 import type { DiscoveryPeers, JoinRecord } from "../../../../src/server/discovery/ports.js";

@@ -2,6 +2,7 @@
 // the log and the state machine record their calls.
 
 import { describe, expect, test, vi } from "vitest";
+import type { Entry } from "../../../../src/gen/eraftpb_pb.js";
 import { encodeConfChange } from "../../../../src/raft/core/confchange/conf-change.js";
 import { MemoryStorage } from "../../../../src/raft/core/log/memory-storage.js";
 import { newConfState, newEntry, newNormalEntry, newSnapshot } from "../../../../src/raft/core/messages.js";
@@ -9,7 +10,7 @@ import { RawNode } from "../../../../src/raft/core/raw-node.js";
 import { Applier, type ApplierParts } from "../../../../src/raft/runtime/apply/applier.js";
 import { fromRecord } from "../../../../src/raft/runtime/membership/membership.js";
 import { NodeMetrics } from "../../../../src/raft/runtime/metrics.js";
-import type { Entry, SnapshotReader } from "../../../../src/raft/runtime/ports.js";
+import type { SnapshotReader } from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { delay } from "../../../../src/util/delay.js";
 import { BusyClock } from "../../../support/busy-clock.js";

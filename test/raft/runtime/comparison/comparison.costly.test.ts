@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import type { DivergenceStore } from "../../../../src/raft/runtime/options.js";
-import type { StateContents } from "../../../../src/raft/runtime/ports.js";
+import type { StateContents } from "../../../../src/raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { readComparisonSignal } from "../../../../src/raft/runtime/signals.js";
 import type { Divergence } from "../../../../src/raft/runtime/status/status.js";

@@ -1,7 +1,7 @@
 // A group under load whose disks flush at different speeds. Uses real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
-import type { Cancel } from "../../../../src/raft/runtime/ports.js";
+import type { Cancel } from "../../../../src/util/clock.js";
 import { ELECTION_MS, Group, type Station } from "../../../support/node-harness.js";
 import { bytesOf } from "../../../support/node-machine.js";
 

@@ -3,7 +3,7 @@
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import type { Cancel } from "../../../../src/raft/runtime/ports.js";
+import type { Cancel } from "../../../../src/util/clock.js";
 import { gate } from "../../../support/gate.js";
 import { codeOf, ELECTION_MS, type Group, type Station, TICK_MS } from "../../../support/node-harness.js";
 import { bytesOf, NotebookMachine } from "../../../support/node-machine.js";

@@ -1,7 +1,7 @@
 // Three parts judge a node on the same tick, and each allows for a pause of the process in its own way. Uses real nodes on simulated time.
 
 import { expect, test } from "vitest";
-import type { Cancel } from "../../../../src/raft/runtime/ports.js";
+import type { Cancel } from "../../../../src/util/clock.js";
 import { TICK_MS } from "../../../support/node-harness.js";
 import { bytesOf } from "../../../support/node-machine.js";
 import { holdDisk, holdMachine, settledGroup } from "../support.js";

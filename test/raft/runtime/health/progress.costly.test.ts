@@ -3,8 +3,8 @@
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { VIEW_PROGRESS_MS } from "../../../../src/protocol/views/view-stream.js";
-import type { Cancel } from "../../../../src/raft/runtime/ports.js";
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";
+import type { Cancel } from "../../../../src/util/clock.js";
 import { ELECTION_MS, Group, type Station, TICK_MS } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
 import { bytesOf } from "../../../support/node-machine.js";

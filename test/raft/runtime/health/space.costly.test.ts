@@ -3,7 +3,7 @@
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import type { SpaceState } from "../../../../src/raft/runtime/ports.js";
+import type { SpaceState } from "../../../../src/raft/runtime/ports/log.js";
 import {
   bootstrapMembership,
   codeOf,

@@ -4,7 +4,7 @@ import { LeaderRouter } from "../../../../src/raft/routing/leader-router.js";
 import { LocalClient, type LocalClientOptions } from "../../../../src/raft/routing/local-client.js";
 import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
-import type { StateMachine } from "../../../../src/raft/runtime/ports.js";
+import type { StateMachine } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import type { ProposeResult } from "../../../../src/raft/runtime/requests/proposals.js";
 import { MemoryLog } from "../../../../src/testing/memory-log.js";

@@ -3,10 +3,10 @@
 
 import { setImmediate } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
+import type { Snapshot } from "../../../../src/gen/eraftpb_pb.js";
 import { newConfState, newHardState, newSnapshot } from "../../../../src/raft/core/messages.js";
 import type { Membership } from "../../../../src/raft/runtime/membership/membership.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
-import type { Snapshot } from "../../../../src/raft/runtime/ports.js";
 import { recover } from "../../../../src/raft/runtime/snapshots/recovery.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";

@@ -6,12 +6,13 @@ import { constants, copyFileSync, readdirSync, readFileSync, readlinkSync, realp
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import type { Clock, Logger } from "../../../../src/raft/runtime/ports.js";
 import { findHolder } from "../../../../src/raft/storage/folder-lock.js";
 import type { GroupLog } from "../../../../src/raft/storage/group-log.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
+import type { Clock } from "../../../../src/util/clock.js";
+import type { Logger } from "../../../../src/util/logger.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { contents, entriesOf, MEMBERS, numbered, openGroup, openGroups, writeOf } from "../support.js";
 

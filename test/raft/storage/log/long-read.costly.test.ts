@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import type { Entry } from "../../../../src/gen/eraftpb_pb.js";
 import { entrySize } from "../../../../src/raft/core/messages.js";
-import type { DurableLog } from "../../../../src/raft/runtime/ports.js";
+import type { DurableLog } from "../../../../src/raft/runtime/ports/log.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
 import type { LmdbStorage } from "../../../../src/raft/storage/lmdb-storage.js";
 import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";

@@ -10,7 +10,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Snapshot, type SnapshotMetadata, SnapshotSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState, newSnapshot } from "../../../../src/raft/core/messages.js";
-import type { SnapshotReader, SnapshotReceiver } from "../../../../src/raft/runtime/ports.js";
+import type { SnapshotReader, SnapshotReceiver } from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import { writeUnlessFull } from "../../../../src/raft/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { crc32ByTable } from "../../../../src/util/crc32.js";

@@ -8,7 +8,7 @@ import { expect, test } from "vitest";
 import { SnapshotMetadataSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState } from "../../../../src/raft/core/messages.js";
-import type { SnapshotReader } from "../../../../src/raft/runtime/ports.js";
+import type { SnapshotReader } from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { propertyRuns } from "../../../support/property.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

@@ -3,11 +3,11 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { NodeId } from "../../../../src/raft/core/types.js";
-import type { Cancel } from "../../../../src/raft/runtime/ports.js";
 import { LivenessNotifier } from "../../../../src/raft/transport/liveness/liveness-notifier.js";
 import { ProcessLiveness } from "../../../../src/raft/transport/liveness/process-liveness.js";
 import type { FailureClass } from "../../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
+import type { Cancel } from "../../../../src/util/clock.js";
 import { propertyRuns } from "../../../support/property.js";
 
 /** Sets up one peer with a one-second election timeout. The test controls whether it responds and sends requests. */

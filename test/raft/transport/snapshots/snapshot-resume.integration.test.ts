@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { fromBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
-import type { SnapshotReceiver } from "../../../../src/raft/runtime/ports.js";
+import type { SnapshotReceiver } from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { crc32 } from "../../../../src/util/checksum.js";

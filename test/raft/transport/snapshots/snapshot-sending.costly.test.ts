@@ -3,10 +3,10 @@
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
-import type { Clock } from "../../../../src/raft/runtime/ports.js";
 import type { TransportLimits } from "../../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../../src/raft/transport/listeners.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
+import type { Clock } from "../../../../src/util/clock.js";
 import { onLoopback } from "../../../rpc/support/loopback.js";
 import { gate } from "../../../support/gate.js";
 import { relayTo } from "../../../support/relay.js";

@@ -13,7 +13,7 @@ import {
 } from "../../../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
-import type { Logger } from "../../../../src/raft/runtime/ports.js";
+import type { Logger } from "../../../../src/util/logger.js";
 
 /** Matches only empty counts. In `toMatchObject`, a plain empty object would match anything. */
 export const NONE: unknown = expect.toSatisfy((counts: object) => Object.keys(counts).length === 0);

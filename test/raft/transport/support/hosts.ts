@@ -2,7 +2,7 @@
 
 import { onTestFinished } from "vitest";
 import type { GroupId, NodeId } from "../../../../src/raft/core/types.js";
-import type { PeerTransport } from "../../../../src/raft/runtime/ports.js";
+import type { PeerTransport } from "../../../../src/raft/runtime/ports/transport.js";
 import { type HostServiceOptions, hostRoutes } from "../../../../src/raft/transport/host-service.js";
 import {
   createHostTransport,

@@ -13,7 +13,7 @@ import {
 import { defineMachine } from "../../../../src/index.js";
 import { groupDialer } from "../../../../src/protocol/group-dialer.js";
 import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
-import type { Command } from "../../../../src/raft/runtime/ports.js";
+import type { Command } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import type { RaftHost } from "../../../../src/server/host/raft-host.js";
 import { runInProcess } from "../../../cli/recorded-output.js";

@@ -8,7 +8,7 @@ import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { AuthUserAddRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { type KvRecord, KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
-import type { Command } from "../../../../src/raft/runtime/ports.js";
+import type { Command } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { encodeAllowFormat, encodeAuthChange } from "../../../../src/store/kv/commands/kv-command.js";
 import { KvFileCompaction } from "../../../../src/store/kv/disk/kv-file-compaction.js";
 import { writeSnapshot } from "../../../../src/store/kv/disk/kv-snapshot-format.js";

@@ -1,6 +1,6 @@
 // Decides when to rewrite the log file without its free pages, and ensures that only one rewrite runs at a time.
 
-import type { Logger } from "../../../runtime/ports.js";
+import type { Logger } from "../../../../util/logger.js";
 import { canReplaceOpenFiles } from "../../lmdb/copy-and-swap.js";
 import { StorageFault } from "../../storage-fault.js";
 import type { LogEnvironment } from "../environment.js";
