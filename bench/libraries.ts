@@ -1,20 +1,22 @@
 // Gives `RaftNode`, hashicorp/raft and dragonboat the same work: three processes each, a map as the state, and callers in the
 // leader's process. The Go nodes are built from bench/libraries, if Go is installed.
 
+import { spawnSync } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { loadavg, tmpdir } from "node:os";
 import { join } from "node:path";
+import { build } from "esbuild";
 import { go, whyGoFailed } from "./go.js";
 import type { LoadSettings } from "./node/calls.js";
 import { BenchCluster, type ClusterOptions, measure, sleep } from "./node/cluster.js";
 import { failOver } from "./node/failover.js";
 import { bareFsync } from "./node/yardsticks.js";
-import { projectRoot } from "./placement/nodes.js";
+import { projectRoot, requireBuild } from "./placement/nodes.js";
 import { cpuSecondsOf, memoryOf } from "./process-usage.js";
 import { type Benchmark, byPosition, median, type Params, type Report } from "./report.js";
 
 const PEERS = ["hashicorp-bolt", "hashicorp-wal", "dragonboat"];
-const OURS: Library = { name: "raft-node", options: { workload: "map" } };
+const OURS = "raft-node";
 const MIB = 1024 * 1024;
 const WARM_UP = { load: { inFlight: 16, bytes: 256 }, ms: 4_000 };
 /** Lets a cluster finish the work of its turn before the next one begins. */
@@ -28,6 +30,7 @@ const WORKLOADS: readonly LoadSettings[] = [
   { inFlight: 4_096, bytes: 256 },
   { inFlight: 1, bytes: 0, reads: true },
   { inFlight: 256, bytes: 0, reads: true },
+  { inFlight: 16, bytes: 4_096 },
   { inFlight: 16, bytes: 65_536 },
 ];
 
@@ -68,11 +71,12 @@ export const libraries: Benchmark = {
     const workloads = WORKLOADS.filter((_, at) => loads.includes(at + 1));
     const dir = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
     try {
-      const all = [OURS, ...(await buildPeers(dir, note))];
+      const all = [await buildOurs(dir), ...(await buildPeers(dir, note))];
       report("load-average-before", loadavg()[0] ?? Number.NaN, "");
       await bareFsync(report);
       if (turns > 0 && workloads.length > 0) {
         await withClusters(all, async (clusters) => {
+          await reportIdleMemory(clusters, report);
           await inTurns(clusters, 1, (cluster) => takeTurn(cluster, WARM_UP.load, WARM_UP.ms));
           for (const load of workloads) {
             const results = await inTurns(clusters, turns, (one) => takeTurn(one, load, 1_000 * seconds));
@@ -86,6 +90,25 @@ export const libraries: Benchmark = {
     }
   },
 };
+
+/** The bundle of all benchmarks would add tens of megabytes to a node's memory. */
+async function buildOurs(dir: string): Promise<Library> {
+  requireBuild();
+  const cwd = projectRoot();
+  const outfile = join(dir, "node.mjs");
+  const entryPoint = join(cwd, "dist", "index.js");
+  await build({
+    entryPoints: [join(cwd, "bench", "libraries", "node.ts")],
+    outfile,
+    bundle: true,
+    alias: { "raft-node": entryPoint },
+    external: [entryPoint],
+    platform: "node",
+    format: "esm",
+    tsconfigRaw: {},
+  });
+  return { name: OURS, options: { program: { file: process.execPath, args: [outfile], cwd } } };
+}
 
 /** If the peers cannot be built, notes the reason and returns none. */
 async function buildPeers(dir: string, note: (text: string) => void): Promise<Library[]> {
@@ -128,6 +151,20 @@ async function inTurns<Subject, Result>(
   return results;
 }
 
+async function reportIdleMemory(clusters: Clusters, report: Report): Promise<void> {
+  for (const [library, cluster] of clusters) {
+    await cluster.leader();
+    report("idle-memory", largestMemory(cluster), "MiB", { library });
+  }
+  const { stdout } = spawnSync(process.execPath, ["--print", 'fs.readFileSync("/proc/self/status", "utf8")']);
+  const [, kib] = /^RssAnon:\s+(\d+)/m.exec(String(stdout)) ?? [];
+  report("idle-memory", Number(kib) / 1024, "MiB", { library: "bare Node.js" });
+}
+
+function largestMemory({ nodes }: BenchCluster): number {
+  return Math.max(...[...nodes.values()].map(({ pid }) => memoryOf(pid).anonymousBytes)) / MIB;
+}
+
 async function takeTurn(cluster: BenchCluster, load: LoadSettings, ms: number): Promise<Turn> {
   const leader = await cluster.leader();
   const pids = [...cluster.nodes.values()].map(({ pid }) => pid);
@@ -141,7 +178,7 @@ async function takeTurn(cluster: BenchCluster, load: LoadSettings, ms: number): 
     p50: p50Ms,
     p99: p99Ms,
     "cpu-per-op": (1e6 * (cpuSeconds() - cpuBefore)) / ops,
-    memory: Math.max(...pids.map((pid) => memoryOf(pid).anonymousBytes)) / MIB,
+    memory: largestMemory(cluster),
     failures,
   };
 }
@@ -156,8 +193,8 @@ function reportTurns(report: Report, load: LoadSettings, results: ReadonlyMap<st
     }
     const failures = turns.reduce((sum, turn) => sum + turn.failures, 0);
     report(`${name}-failures`, failures, "", params);
-    if (library === OURS.name) continue;
-    report(`${name}-speed-ratio`, rateOf(results.get(OURS.name)) / rateOf(turns), "x", params);
+    if (library === OURS) continue;
+    report(`${name}-speed-ratio`, rateOf(results.get(OURS)) / rateOf(turns), "x", params);
   }
 }
 

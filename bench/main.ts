@@ -32,7 +32,7 @@ export { runTypedGroupHost } from "./groups/typed-child.js";
 export { runLeaseHolders } from "./leases/holders.js";
 export { runLeasesNode } from "./leases/node.js";
 export { runLeaseWorkers } from "./leases/workers.js";
-export { runBenchNode } from "./node/child.js";
+export { runBenchNode } from "./node/workloads.js";
 export { runEchoServer } from "./node/yardsticks.js";
 export { runOverloadNode } from "./overload/child.js";
 export { runClientWorker } from "./placement/client-worker.js";

@@ -60,11 +60,10 @@ export type Calls = {
 
 /**
  * - `propose`, `raw`: `node.propose` and `replica.write` on a state machine that does nothing.
- * - `map`: `node.propose` on a map of bytes in memory.
  * - `json`: `replica.write` on a map with hand-written JSON commands.
  * - `typed`, `durable`: typed commands on a map in memory, and on a table on disk.
  */
-export type WorkloadName = "propose" | "raw" | "map" | "json" | "typed" | "durable";
+export type WorkloadName = "propose" | "raw" | "json" | "typed" | "durable";
 
 export interface NodeSettings extends ProcessSettings {
   readonly workload: WorkloadName;

@@ -4,12 +4,14 @@ import { readFileSync } from "node:fs";
 import { type Handlers, ownSettings, serveCalls } from "../bench-process.js";
 import type { Calls, Memory, NodeSettings } from "./calls.js";
 import { Load } from "./load.js";
-import { startWorkload, type Workload } from "./workloads.js";
+import type { NodeOptions, Workload } from "./workloads.js";
 
 const MEMORY_SAMPLE_MS = 50;
 
 /** Runs until the process is killed or its parent disconnects. */
-export async function runBenchNode(): Promise<void> {
+export async function serveBenchNode(
+  startWorkload: (options: NodeOptions, settings: NodeSettings) => Promise<Workload>,
+): Promise<void> {
   const settings = ownSettings<NodeSettings>();
   // The durable workload also reports peak memory during startup.
   const memory = new PeakMemory();

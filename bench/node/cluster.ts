@@ -16,7 +16,7 @@ export interface ClusterOptions {
   readonly workload?: WorkloadName;
   readonly stateBytes?: number;
   readonly durableState?: boolean;
-  /** Runs the nodes of another library instead. */
+  /** Runs the nodes of another program instead. */
   readonly program?: Program;
 }
 

@@ -8,15 +8,18 @@ import type { EmbedOptions } from "../../src/server/embed-options.js";
 import { embedRaftNode } from "../../src/server/embed-raft-node.js";
 import type { EmbedContext } from "../../src/server/embedded-node.js";
 import type { NodeSettings } from "./calls.js";
+import { serveBenchNode } from "./child.js";
 import type { Writer } from "./load.js";
 import { BenchMachine } from "./machine.js";
-import { MapState, mapCommand } from "./map-state.js";
 
 export interface Workload extends Pick<EmbedContext<StateMachine>, "node" | "metrics"> {
   readonly writer: Writer;
 }
 
-type NodeOptions = Pick<EmbedOptions<StateMachine>, "id" | "clusterId" | "dataDir" | "listen" | "members">;
+export type NodeOptions = Pick<
+  EmbedOptions<StateMachine>,
+  "id" | "clusterId" | "dataDir" | "listen" | "members"
+>;
 
 const KEYS_IN_MEMORY = 1_000;
 /** With its key and the JSON around it, an input has about 256 bytes. */
@@ -52,7 +55,11 @@ class JsonState {
   }
 }
 
-export async function startWorkload(options: NodeOptions, settings: NodeSettings): Promise<Workload> {
+export function runBenchNode(): Promise<void> {
+  return serveBenchNode(startWorkload);
+}
+
+async function startWorkload(options: NodeOptions, settings: NodeSettings): Promise<Workload> {
   let written = 0;
   const nextEntry = (keys = KEYS_IN_MEMORY): z.infer<typeof Entry> => {
     written += 1;
@@ -64,17 +71,6 @@ export async function startWorkload(options: NodeOptions, settings: NodeSettings
       const stateMachine = (): BenchMachine => new BenchMachine(settings.stateBytes, settings.durableState);
       const replica = await embedRaftNode({ ...options, stateMachine });
       return { ...replica, writer: settings.workload === "raw" ? { propose: replica.write } : replica.node };
-    }
-    case "map": {
-      const replica = await embedRaftNode({
-        ...options,
-        stateMachine: () => new MemoryStateMachine(new MapState()),
-      });
-      const propose = (value: Uint8Array): Promise<unknown> => {
-        written += 1;
-        return replica.node.propose(mapCommand(written, value));
-      };
-      return { ...replica, writer: { propose } };
     }
     case "json": {
       const replica = await embedRaftNode({
