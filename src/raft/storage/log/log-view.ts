@@ -2,6 +2,7 @@
 // limited number before them. The rest are read from disk.
 
 import type { Entry } from "../../../gen/eraftpb_pb.js";
+import { paceCollections } from "../../../util/young-garbage.js";
 import { InvariantViolation, StorageError } from "../../core/errors.js";
 import { entrySize } from "../../core/messages.js";
 import { type LogIndex, maxOf, minOf, type Term } from "../../core/types.js";
@@ -117,6 +118,7 @@ export class LogView implements CachingLog {
       this.#tail.push(entry);
       this.#tailBytes += bytes;
       this.#cache.added(this, bytes);
+      paceCollections(bytes);
       this.#terms.append(entry.index, entry.term);
     }
     this.#last += BigInt(entries.length);

@@ -1,5 +1,6 @@
 // Tests which calls the log view rejects, and which entries stay in the cache that logs share.
 
+import { GCProfiler } from "node:v8";
 import { describe, expect, test } from "vitest";
 import { InvariantViolation } from "../../../../src/raft/core/errors.js";
 import { requireAppendable } from "../../../../src/raft/core/log/write-rules.js";
@@ -51,6 +52,20 @@ test("indexes before the log are compacted, and those after it are unavailable",
   expect(errorCodeOf(() => view.entries(10n, 12n, Infinity))).toBe("compacted");
   expect(errorCodeOf(() => view.entries(11n, 15n, Infinity))).toBe("unavailable");
   expect(view.entries(14n, 14n, Infinity)).toEqual([]);
+});
+
+test("large entries cause young collections, which free their buffers, and small ones do not", () => {
+  const collectionsWith = (bytes: number): number => {
+    const data = new Uint8Array(bytes);
+    const entries = entriesAt(11n, ...Array<bigint>(1_000).fill(2n)).map((entry) => ({ ...entry, data }));
+    const view = viewOn(new EntryCache(Number.POSITIVE_INFINITY));
+    const profiler = new GCProfiler();
+    profiler.start();
+    view.append(entries);
+    return profiler.stop().statistics.filter(({ gcType }) => gcType === "Scavenge").length;
+  };
+  expect(collectionsWith(256 * 1024)).toBeGreaterThan(3);
+  expect(collectionsWith(1024)).toBeLessThan(3);
 });
 
 describe("the entry cache", () => {
