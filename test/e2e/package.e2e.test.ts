@@ -215,6 +215,17 @@ test("the documented examples compile with --strict and without skipLibCheck, an
   await runExamples(project);
 });
 
+test("a client that imports only the type of a database compiles, and calls it", async () => {
+  const address = `127.0.0.1:${await freePorts(1)}`;
+  project.write("database.mts", DATABASE);
+  project.write("database-client.mts", DATABASE_CLIENT);
+  expect(compile(project, "database.mts", "database-client.mts")).toBe("");
+  const database = new TestProcess(process.execPath, ["database.mjs", address], { cwd: project.folder });
+  onTestFinished(() => database.kill());
+  await database.says(/epoch/);
+  expect(stripVTControlCharacters(project.node("database-client.mjs", address))).toBe("2\n{ epoch: 2 }\n");
+});
+
 test("raft-node/runtime alone runs a node that keeps its state over a restart", async () => {
   const [port] = await freePorts(1);
   project.write("counter.js", codeOf("docs/library/runtime.md", "js").replace("7101", `${port}`));
@@ -276,9 +287,7 @@ function linkExamplePackages(target: NpmProject): void {
 
 /** Compiles and runs the snippets of the README, and of the guides to the core and the store. */
 async function runExamples(target: NpmProject): Promise<void> {
-  const [store = "", embedded = "", http = "", own = ""] = (await freePorts(4)).map(
-    (port) => `127.0.0.1:${port}`,
-  );
+  const [store = "", embedded = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
   const start = words`start --id 1 --cluster-id readme --data store --listen ${store} --members 1=${store}`;
   const main = join(target.folder, "node_modules/raft-node/dist/cli/main.js");
   const node = new TestProcess(process.execPath, [main, ...start], { cwd: target.folder });
@@ -288,32 +297,22 @@ async function runExamples(target: NpmProject): Promise<void> {
     .map((page) => readText(page))
     .join("\n")
     .replaceAll("127.0.0.1:7001", store)
-    .replaceAll("127.0.0.1:7101", embedded)
-    .replaceAll("127.0.0.1:7102", own)
-    .replaceAll("127.0.0.1:8101", http);
+    .replaceAll("127.0.0.1:7101", embedded);
   const blocks = [...pages.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
   // Blocks without imports continue one of these programs.
-  const [ownMachine = "", server = "", client = "", ...programs] = blocks.filter((code) =>
-    /^import /m.test(code),
-  );
+  const [server = "", ticking = "", client = "", ...programs] = blocks.filter((code) => /^import /m.test(code));
   expect(programs.length).toBeGreaterThan(0);
-  programs.push('export { ManualClock } from "raft-node/testing";\n');
+  programs.push(ticking, 'export { ManualClock } from "raft-node/testing";\n');
   const names = programs.map((_, at) => `program-${at}`);
   for (const [at, name] of names.entries()) target.write(`${name}.ts`, programs[at] ?? "");
   target.write("server.mts", server);
   target.write("client.mts", client);
-  target.write("own.mts", ownMachine);
-  expect(compile(target, "own.mts", "server.mts", "client.mts", ...names.map((name) => `${name}.ts`))).toBe(
-    "",
-  );
+  expect(compile(target, "server.mts", "client.mts", ...names.map((name) => `${name}.ts`))).toBe("");
 
-  expect(stripVTControlCharacters(target.node("own.mjs"))).toBe("[ 'broker-1' ]\n");
-  const database = new TestProcess(process.execPath, ["server.mjs"], { cwd: target.folder });
-  onTestFinished(() => database.kill());
-  await database.says(/epoch/);
-  expect(stripVTControlCharacters(target.node("client.mjs"))).toBe("2\n{ epoch: 2 }\n");
-  const [, curl = "", response] = /^(curl .*?) # (\S+)$/ms.exec(pages) ?? [];
-  expect(execFileSync("sh", ["-c", curl], { encoding: "utf8", stdio: "pipe" })).toBe(response);
+  const ownMachine = new TestProcess(process.execPath, ["server.mjs"], { cwd: target.folder });
+  onTestFinished(() => ownMachine.kill());
+  await ownMachine.says(/broker-1/);
+  expect(target.node("client.mjs")).toBe("broker-1,broker-2\n");
   for (const name of names) target.node(`${name}.js`);
 }
 
@@ -361,6 +360,45 @@ export const usageOf = (client: PlacementClient) => client.metrics("127.0.0.1:70
 export const machine = defineDatabase({ tables: { rows: table<string, number>() }, commands: { reset: { apply() {} } } });
 export const scannerOf = ({ scan }: EmbeddedReplica<typeof machine>) => scan;
 export const expose = { authorize: (call) => call.kind === "changes" } satisfies ExposeConfig<typeof machine>;
+`;
+
+const DATABASE = `
+import { defineDatabase, embedRaftNode, runUntilSignal, table } from "raft-node";
+import { z } from "zod";
+
+export const machine = defineDatabase({
+  tables: { brokers: table<string, { epoch: number }>() },
+  commands: {
+    register: {
+      input: z.string(),
+      apply({ brokers }, broker) {
+        const epoch = (brokers.get(broker)?.epoch ?? 0) + 1;
+        brokers.put(broker, { epoch });
+        return epoch;
+      },
+    },
+  },
+  views: { all: () => ({ brokers: {} }) },
+});
+const advertise = process.argv[2];
+const node = await embedRaftNode({
+  machine, clusterId: "brokers", dataDir: "data/database", advertise, addresses: [advertise],
+  expose: { commands: ["register"], views: { all: {} } },
+});
+console.log("epoch", await node.commands.register("broker-1"));
+await runUntilSignal(node);
+`;
+
+const DATABASE_CLIENT = `
+import { connectDatabase } from "raft-node/client";
+import type { machine } from "./database.mjs";
+
+const db = connectDatabase<typeof machine>({ endpoints: [process.argv[2]], clusterId: "brokers" });
+console.log(await db.commands.register("broker-1"));
+const view = await db.views.all();
+console.log(view.tables.brokers.get("broker-1"));
+view.close();
+db.close();
 `;
 
 const CARRY_BYTES = `
