@@ -300,7 +300,9 @@ async function runExamples(target: NpmProject): Promise<void> {
     .replaceAll("127.0.0.1:7101", embedded);
   const blocks = [...pages.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
   // Blocks without imports continue one of these programs.
-  const [server = "", ticking = "", client = "", ...programs] = blocks.filter((code) => /^import /m.test(code));
+  const [server = "", ticking = "", client = "", ...programs] = blocks.filter((code) =>
+    /^import /m.test(code),
+  );
   expect(programs.length).toBeGreaterThan(0);
   programs.push(ticking, 'export { ManualClock } from "raft-node/testing";\n');
   const names = programs.map((_, at) => `program-${at}`);
