@@ -39,10 +39,7 @@ const TABLES = {
   "examples/database/shard-worker.ts": listing,
   "examples/database/shards.ts": listing,
   "examples/database/soft-delete.ts": listing,
-  "examples/database/tenants.test.ts": listing,
   "examples/database/tenants.ts": listing,
-  "examples/other-languages/go/worker.go": listing,
-  "examples/other-languages/node.ts": listing,
   "examples/other-languages/worker.py": listing,
 };
 /** The only pages that may link to the repository's code. The package leaves them out, so no other page may link to them. */
