@@ -2,8 +2,9 @@
 // user, and needs neither a port nor a signal, whose meaning varies.
 
 import { unwatchFile, watchFile } from "node:fs";
-import { readFile, rename, rm, writeFile } from "node:fs/promises";
+import { readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { writeAtomically } from "../server/files/atomic-write.js";
 import type { LogLevelControl } from "../server/services/admin-service.js";
 import { LOG_LEVELS, type LogLevel } from "./config/settings.js";
 
@@ -17,9 +18,7 @@ export const NOTICE_MS = 1_000;
 export async function requestLogLevel(dataDir: string, level: LogLevel | undefined): Promise<void> {
   const file = join(dataDir, FILE);
   if (level === undefined) return rm(file, { force: true });
-  // Write atomically, so that the node never reads a partial file.
-  await writeFile(`${file}.tmp`, `${level}\n`);
-  await rename(`${file}.tmp`, file);
+  await writeAtomically(file, (temporary) => writeFile(temporary, `${level}\n`), { isDurable: false });
 }
 
 /** Returns the requested level, or undefined if there is none. */

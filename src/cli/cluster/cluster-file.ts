@@ -1,9 +1,11 @@
 // Stores the description of a local cluster in its data folder, so that a restart finds the same cluster.
 
 import { randomUUID } from "node:crypto";
-import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { makeFolder } from "../../raft/storage/storage-files.js";
+import { writeAtomically } from "../../server/files/atomic-write.js";
 import { isDesktopFile } from "../../util/desktop-files.js";
 import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus, usage } from "../exit-status.js";
@@ -51,15 +53,14 @@ export function findCluster(folder: string, ports: ClusterPorts): ClusterFile {
  * Creates the folder of a new cluster.
  * @throws CommandError if it cannot be written
  */
-export function saveCluster(folder: string, cluster: ClusterFile): void {
+export async function saveCluster(folder: string, cluster: ClusterFile): Promise<void> {
   const path = clusterPath(folder);
   if (existsSync(path)) return;
   try {
     makeFolder(folder);
-    // Write atomically: a partial file would make the folder look like another program's.
-    const draft = `${path}.tmp`;
-    writeFileSync(draft, `${JSON.stringify({ format: FORMAT, ...cluster }, undefined, 2)}\n`);
-    renameSync(draft, path);
+    const text = `${JSON.stringify({ format: FORMAT, ...cluster }, undefined, 2)}\n`;
+    // A partial file would make the folder look like another program's.
+    await writeAtomically(path, (temporary) => writeFile(temporary, text), { isDurable: false });
   } catch (error) {
     throw new CommandError(
       ExitStatus.failed,

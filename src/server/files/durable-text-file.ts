@@ -1,10 +1,9 @@
 // A small text file that is replaced atomically: after a crash it holds an old text or the new one, never a part of one.
 
-import { open, readFile, rename, rm } from "node:fs/promises";
-import { dirname } from "node:path";
-import { syncFolder } from "../../raft/storage/storage-files.js";
-import { flushHandle } from "../../util/flush-handle.js";
+import { readFile } from "node:fs/promises";
 import type { Logger } from "../../util/logger.js";
+import { hasCode } from "../../util/thrown.js";
+import { writeAndFlush, writeAtomically } from "./atomic-write.js";
 
 export class DurableTextFile {
   #pending: (() => string) | undefined;
@@ -20,28 +19,14 @@ export class DurableTextFile {
     try {
       return await readFile(this.file, "utf8");
     } catch (error) {
-      if (error instanceof Error && "code" in error && error.code === "ENOENT") return undefined;
+      if (hasCode(error, "ENOENT")) return undefined;
       throw error;
     }
   }
 
   /** Resolves when the text is durable. */
-  async write(text: string): Promise<void> {
-    const unfinished = `${this.file}.tmp`;
-    try {
-      const handle = await open(unfinished, "w");
-      try {
-        await handle.writeFile(text);
-        await flushHandle(handle);
-      } finally {
-        await handle.close();
-      }
-      await rename(unfinished, this.file);
-    } catch (error) {
-      await rm(unfinished, { force: true }).catch(() => {});
-      throw error;
-    }
-    await syncFolder(dirname(this.file));
+  write(text: string): Promise<void> {
+    return writeAtomically(this.file, (temporary) => writeAndFlush(temporary, [text]));
   }
 
   /** Writes in the background, coalescing calls that arrive during a write. Failures are only logged. */

@@ -1,7 +1,8 @@
 // A local cluster's cluster.json is reused at the next start, and an unrelated folder is never taken over. These tests use real
 // folders.
 
-import fs, { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import fs from "node:fs/promises";
 import { join } from "node:path";
 import { beforeEach, expect, test } from "vitest";
 import {
@@ -17,9 +18,9 @@ import { replace, systemError } from "../surroundings.js";
 const DEFAULT_PORTS = { port: undefined, httpPort: undefined };
 let parent = "";
 
-function openClusterFile(folder: string, ports: ClusterPorts): ClusterFile {
+async function openClusterFile(folder: string, ports: ClusterPorts): Promise<ClusterFile> {
   const cluster = findCluster(folder, ports);
-  saveCluster(folder, cluster);
+  await saveCluster(folder, cluster);
   return cluster;
 }
 
@@ -27,38 +28,40 @@ beforeEach(() => {
   parent = temporaryFolder();
 });
 
-test("the first start creates three nodes and a unique id, and the next reuses them", () => {
+test("the first start creates three nodes and a unique id, and the next reuses them", async () => {
   const folder = join(parent, "not", "there", "yet");
-  const first = openClusterFile(folder, DEFAULT_PORTS);
+  const first = await openClusterFile(folder, DEFAULT_PORTS);
   expect(first.nodes.map(({ listen, http }) => [listen, http])).toEqual([
     ["127.0.0.1:7001", "127.0.0.1:8001"],
     ["127.0.0.1:7002", "127.0.0.1:8002"],
     ["127.0.0.1:7003", "127.0.0.1:8003"],
   ]);
-  expect(openClusterFile(folder, DEFAULT_PORTS)).toEqual(first);
-  expect(openClusterFile(join(parent, "other"), DEFAULT_PORTS).clusterId).not.toBe(first.clusterId);
+  expect(await openClusterFile(folder, DEFAULT_PORTS)).toEqual(first);
+  expect((await openClusterFile(join(parent, "other"), DEFAULT_PORTS)).clusterId).not.toBe(first.clusterId);
 });
 
-test("an empty folder is treated like a missing one", () => {
-  expect(openClusterFile(parent, DEFAULT_PORTS).nodes).toHaveLength(3);
+test("an empty folder is treated like a missing one", async () => {
+  expect((await openClusterFile(parent, DEFAULT_PORTS)).nodes).toHaveLength(3);
 });
 
-test("custom ports are saved, and conflicting ports are rejected later", () => {
-  const made = openClusterFile(join(parent, "data"), { port: 9101, httpPort: 9201 });
-  expect(openClusterFile(join(parent, "data"), DEFAULT_PORTS)).toEqual(made);
-  expect(openClusterFile(join(parent, "data"), { port: 9101, httpPort: undefined })).toEqual(made);
-  expect(() => openClusterFile(join(parent, "data"), { port: 7001, httpPort: undefined })).toThrow(
+test("custom ports are saved, and conflicting ports are rejected later", async () => {
+  const made = await openClusterFile(join(parent, "data"), { port: 9101, httpPort: 9201 });
+  expect(await openClusterFile(join(parent, "data"), DEFAULT_PORTS)).toEqual(made);
+  expect(await openClusterFile(join(parent, "data"), { port: 9101, httpPort: undefined })).toEqual(made);
+  await expect(openClusterFile(join(parent, "data"), { port: 7001, httpPort: undefined })).rejects.toThrow(
     /created for 127\.0\.0\.1:9101.*omit --port/,
   );
   for (const port of [9101, undefined]) {
-    expect(openClusterFile(join(parent, "data"), { port, httpPort: 9201 })).toEqual(made);
-    expect(() => openClusterFile(join(parent, "data"), { port, httpPort: 9202 })).toThrow(/was created for/);
+    expect(await openClusterFile(join(parent, "data"), { port, httpPort: 9201 })).toEqual(made);
+    await expect(openClusterFile(join(parent, "data"), { port, httpPort: 9202 })).rejects.toThrow(
+      /was created for/,
+    );
   }
 });
 
-test("rejects overlapping ports before writing anything", () => {
+test("rejects overlapping ports before writing anything", async () => {
   const folder = join(parent, "data");
-  expect(() => openClusterFile(folder, { port: 8000, httpPort: undefined })).toThrow(
+  await expect(openClusterFile(folder, { port: 8000, httpPort: undefined })).rejects.toThrow(
     expect.objectContaining({
       exitStatus: 2,
       message: expect.stringContaining("8001 would be used twice"),
@@ -67,29 +70,29 @@ test("rejects overlapping ports before writing anything", () => {
   expect(existsSync(folder)).toBe(false);
 });
 
-test("rejects a folder with unrelated files and leaves it unchanged", () => {
+test("rejects a folder with unrelated files and leaves it unchanged", async () => {
   for (const name of ["letter.txt", "cluster.json.tmp"]) writeFileSync(join(parent, name), "dear");
-  expect(() => openClusterFile(parent, DEFAULT_PORTS)).toThrow(/choose another folder with --data/);
+  await expect(openClusterFile(parent, DEFAULT_PORTS)).rejects.toThrow(/choose another folder with --data/);
   expect(existsSync(join(parent, "cluster.json"))).toBe(false);
 });
 
-test("accepts a folder that has only the files of a desktop", () => {
+test("accepts a folder that has only the files of a desktop", async () => {
   addDesktopFiles(parent);
-  expect(openClusterFile(parent, DEFAULT_PORTS).nodes).toHaveLength(3);
+  expect((await openClusterFile(parent, DEFAULT_PORTS)).nodes).toHaveLength(3);
 });
 
-test("rejects a path that is a file", () => {
+test("rejects a path that is a file", async () => {
   const file = join(parent, "file");
   writeFileSync(file, "");
-  expect(() => openClusterFile(file, DEFAULT_PORTS)).toThrow(/is not a folder/);
+  await expect(openClusterFile(file, DEFAULT_PORTS)).rejects.toThrow(/is not a folder/);
 });
 
 test.each(["", "{}", "[1]", '{"format":2,"clusterId":"x","nodes":[]}', "\0\0"])(
   "rejects a cluster.json containing %j and leaves it unchanged",
-  (content) => {
+  async (content) => {
     const path = join(parent, "cluster.json");
     writeFileSync(path, content);
-    expect(() => openClusterFile(parent, DEFAULT_PORTS)).toThrow(/cannot be read as the description/);
+    await expect(openClusterFile(parent, DEFAULT_PORTS)).rejects.toThrow(/cannot be read as the description/);
     expect(readFileSync(path, "utf8")).toBe(content);
   },
 );
@@ -115,39 +118,40 @@ test.each<[string, object]>([
   expect(() => found(wrong)).toThrow(expect.objectContaining({ exitStatus: 1, reason: "foreignData" }));
 });
 
-test("cluster.json is written atomically and only once", () => {
-  const made = openClusterFile(join(parent, "made"), DEFAULT_PORTS);
-  const write = fs.writeFileSync;
-  replace(fs, "writeFileSync", (path: string, text: string) => {
-    write(path, text.slice(0, 5));
+test("cluster.json is written atomically and only once", async () => {
+  const made = await openClusterFile(join(parent, "made"), DEFAULT_PORTS);
+  replace(fs, "writeFile", async (path: string, text: string) => {
+    writeFileSync(path, text.slice(0, 5));
     throw systemError("ENOSPC");
   });
-  expect(openClusterFile(join(parent, "made"), DEFAULT_PORTS)).toEqual(made);
+  expect(await openClusterFile(join(parent, "made"), DEFAULT_PORTS)).toEqual(made);
   const folder = join(parent, "new");
-  expect(() => openClusterFile(folder, DEFAULT_PORTS)).toThrow(
+  await expect(openClusterFile(folder, DEFAULT_PORTS)).rejects.toThrow(
     expect.objectContaining({ exitStatus: 1, reason: "notWritable" }),
   );
   expect(findCluster(folder, DEFAULT_PORTS).nodes).toHaveLength(3);
 });
 
-test("recovers from a start that was interrupted while writing", () => {
+test("recovers from a start that was interrupted while writing", async () => {
   const folder = join(parent, "data");
   mkdirSync(folder);
   writeFileSync(join(folder, "cluster.json.tmp"), "{");
-  expect(openClusterFile(folder, DEFAULT_PORTS).nodes).toHaveLength(3);
+  expect((await openClusterFile(folder, DEFAULT_PORTS)).nodes).toHaveLength(3);
 });
 
-test("writes nothing until saving, and reports a folder that cannot be created", () => {
+test("writes nothing until saving, and reports a folder that cannot be created", async () => {
   const folder = join(parent, "data");
   const cluster = findCluster(folder, DEFAULT_PORTS);
   expect(existsSync(folder)).toBe(false);
   const file = join(parent, "file");
   writeFileSync(file, "");
-  expect(() => saveCluster(join(file, "data"), cluster)).toThrow(/cannot be written .*choose another folder/);
+  await expect(saveCluster(join(file, "data"), cluster)).rejects.toThrow(
+    /cannot be written .*choose another folder/,
+  );
 });
 
-test("reports a folder whose creation fails with ENOENT, as in /proc", ({ skip }) => {
+test("reports a folder whose creation fails with ENOENT, as in /proc", async ({ skip }) => {
   skip(process.platform !== "linux", "only Linux has /proc");
   const cluster = findCluster("/proc/placement", DEFAULT_PORTS);
-  expect(() => saveCluster("/proc/placement/data", cluster)).toThrow(/cannot be written \(ENOENT/);
+  await expect(saveCluster("/proc/placement/data", cluster)).rejects.toThrow(/cannot be written \(ENOENT/);
 });

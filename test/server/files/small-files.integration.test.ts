@@ -2,11 +2,12 @@
 // next write succeeds.
 
 import { execFileSync } from "node:child_process";
-import { constants, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { open } from "node:fs/promises";
+import { constants, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { open, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { SILENT } from "../../../src/raft/runtime/options.js";
+import { writeAtomically } from "../../../src/server/files/atomic-write.js";
 import { DurableTextFile } from "../../../src/server/files/durable-text-file.js";
 import { DiskProbe } from "../../../src/server/monitoring/disk-probe.js";
 import { FolderEpoch } from "../../../src/server/process/peers/folder-epoch.js";
@@ -56,6 +57,18 @@ testUnlessWindows("a write syncs the file before the rename and the folder after
     },
   );
   expect(steps).toEqual(["writeFile", "sync", "rename", "sync"]);
+});
+
+test("a failed write removes its temporary file, unless that has existed before", async () => {
+  const dir = temporaryFolder();
+  const path = join(dir, "text");
+  const write = (temporary: string) => writeFile(temporary, "new", { flag: "wx" });
+  mkdirSync(path);
+  await expect(writeAtomically(path, write)).rejects.toThrow("rename");
+  expect(readdirSync(dir)).toEqual(["text"]);
+  writeFileSync(`${path}.tmp`, "dear");
+  await expect(writeAtomically(path, write)).rejects.toThrow("EEXIST");
+  expect(readFileSync(`${path}.tmp`, "utf8")).toBe("dear");
 });
 
 test("an epoch is persisted before it is announced, and a failed write is retried", async () => {

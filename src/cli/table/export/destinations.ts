@@ -1,11 +1,9 @@
 // Writes an export so that a part of it cannot be taken for the whole.
 
 import { statSync } from "node:fs";
-import { open, rename } from "node:fs/promises";
-import { dirname, resolve } from "node:path";
+import { resolve } from "node:path";
 import { writeExclusively } from "../../../admin/backup/file/exclusive-write.js";
-import { syncFolder } from "../../../raft/storage/storage-files.js";
-import { flushHandle } from "../../../util/flush-handle.js";
+import { writeAndFlush, writeAtomically } from "../../../server/files/atomic-write.js";
 import { CommandError, ExitStatus, usage } from "../../exit-status.js";
 import type { Output } from "../../output.js";
 
@@ -49,19 +47,12 @@ export async function saveExport(
 ): Promise<void> {
   const file = resolve(name);
   const partial = `${file}.partial`;
+  const write = async (): Promise<void> => {
+    await writeAndFlush(partial, texts, 0o600);
+    requireTarget(name, overwrite);
+  };
   try {
-    await writeExclusively(partial, async () => {
-      const handle = await open(partial, "w", 0o600);
-      try {
-        for await (const text of texts) await handle.appendFile(text);
-        await flushHandle(handle);
-      } finally {
-        await handle.close();
-      }
-      requireTarget(name, overwrite);
-      await rename(partial, file);
-      await syncFolder(dirname(file));
-    });
+    await writeExclusively(partial, () => writeAtomically(file, write, { temporary: partial }));
   } catch (error) {
     if (!(error instanceof Error && "syscall" in error)) throw error;
     throw new CommandError(ExitStatus.failed, `${name} cannot be written: ${error.message}`, "unwritable");
