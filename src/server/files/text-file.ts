@@ -10,7 +10,7 @@ export class TextInvalid extends Error {
   override readonly name = "TextInvalid";
 }
 
-type Encoding = "utf8" | "utf16le" | "utf16be";
+type Encoding = "utf-8" | "utf-16le" | "utf-16be";
 
 /** Matches a line of TOML up to the start of its comment. */
 const TOML_COMMENT = /^(?:[^#"']|"(?:[^"\\]|\\.)*"|'[^']*')*#/;
@@ -37,20 +37,23 @@ export function readTextFileSync(path: string | URL, options?: TextOptions): str
  * @throws the file system's error if the file cannot be read
  */
 export async function readPem(path: string): Promise<string> {
-  return decode(await readFile(path));
+  return decodeLeniently(await readFile(path));
 }
 
 /** Synchronous version of `readPem`, for the command line. */
 export function readPemSync(path: string): string {
-  return decode(readFileSync(path));
+  return decodeLeniently(readFileSync(path));
 }
 
 /** @throws TextInvalid */
 export function decodeText(bytes: Buffer, file: string, { isToml = false }: TextOptions = {}): string {
-  const text = decode(bytes);
   const encoding = encodingOf(bytes);
-  if (encoding === "utf8" && !isUtf8(bytes)) requireUtf8Lines(bytes, file, isToml);
-  if (encoding !== "utf8" && (bytes.length % 2 === 1 || /\p{Surrogate}/u.test(text))) {
+  if (encoding === "utf-8" && !isUtf8(bytes)) requireUtf8Lines(bytes, file, isToml);
+  let text: string;
+  try {
+    // What is still invalid in UTF-8 is part of a comment.
+    text = new TextDecoder(encoding, { fatal: encoding !== "utf-8" }).decode(bytes);
+  } catch {
     throw new TextInvalid(`${file}: it begins like UTF-16 but is not valid UTF-16: save it as UTF-8`);
   }
   const nul = text.indexOf("\0");
@@ -64,23 +67,19 @@ export function decodeText(bytes: Buffer, file: string, { isToml = false }: Text
 /** Encodes `text` in the encoding of `bytes`, so that it can be appended to that file. */
 export function encodeAs(text: string, bytes: Buffer): Buffer {
   const encoding = encodingOf(bytes);
-  if (encoding === "utf8") return Buffer.from(text);
+  if (encoding === "utf-8") return Buffer.from(text);
   const encoded = Buffer.from(text, "utf16le");
-  return encoding === "utf16be" ? encoded.swap16() : encoded;
+  return encoding === "utf-16be" ? encoded.swap16() : encoded;
 }
 
-/** Strips the byte order mark. Invalid bytes become U+FFFD. */
-function decode(bytes: Buffer): string {
-  const encoding = encodingOf(bytes);
-  const even = bytes.subarray(0, bytes.length - (bytes.length % 2));
-  const text =
-    encoding === "utf16be" ? Buffer.from(even).swap16().toString("utf16le") : bytes.toString(encoding);
-  return text.startsWith("\uFEFF") ? text.slice(1) : text;
+/** Invalid bytes become U+FFFD. `stream` drops an incomplete last character, which would spoil the last line of a certificate. */
+function decodeLeniently(bytes: Buffer): string {
+  return new TextDecoder(encodingOf(bytes)).decode(bytes, { stream: true });
 }
 
 function encodingOf([first, second]: Buffer): Encoding {
-  if (first === 0xff && second === 0xfe) return "utf16le";
-  return first === 0xfe && second === 0xff ? "utf16be" : "utf8";
+  if (first === 0xff && second === 0xfe) return "utf-16le";
+  return first === 0xfe && second === 0xff ? "utf-16be" : "utf-8";
 }
 
 function requireUtf8Lines(bytes: Buffer, file: string, isToml: boolean): void {
