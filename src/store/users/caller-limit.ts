@@ -1,13 +1,11 @@
 // Limits the tasks in flight per caller and queues the rest, so that one busy caller does not delay the others.
 
-interface Caller {
-  inFlight: number;
-  /** The queued tasks, oldest first. One starts whenever a task in flight finishes. */
-  readonly waiting: (() => void)[];
-}
+import PQueue from "p-queue";
+import { currentContext } from "../../util/async-context.js";
 
 export class CallerLimit {
-  readonly #callers = new Map<string, Caller>();
+  /** A caller has a queue only while it has tasks. */
+  readonly #queues = new Map<string, PQueue>();
 
   /**
    * @param maxInFlight the maximum number of tasks in flight per caller
@@ -21,18 +19,17 @@ export class CallerLimit {
 
   /** Runs `work` when the caller has capacity. Rejects with `refusal()` if the caller's queue is full. */
   async run<T>(name: string, work: () => Promise<T>): Promise<T> {
-    const caller = this.#callers.get(name) ?? { inFlight: 0, waiting: [] };
-    this.#callers.set(name, caller);
-    if (caller.inFlight < this.maxInFlight) caller.inFlight += 1;
-    else if (caller.waiting.length >= this.maxWaiting) throw this.refusal();
-    else await new Promise<void>((resolve) => caller.waiting.push(resolve));
-    try {
-      return await work();
-    } finally {
-      const next = caller.waiting.shift();
-      if (next !== undefined) next();
-      else caller.inFlight -= 1;
-      if (caller.inFlight === 0) this.#callers.delete(name);
-    }
+    const queue = this.#queues.get(name) ?? this.#createQueue(name);
+    if (queue.size >= this.maxWaiting) throw this.refusal();
+    // A queued task would otherwise run in the async context, and so in the trace, of the task that it follows.
+    const context = currentContext();
+    return queue.add(() => context.runInAsyncScope(work));
+  }
+
+  #createQueue(name: string): PQueue {
+    const queue = new PQueue({ concurrency: this.maxInFlight });
+    queue.on("idle", () => this.#queues.delete(name));
+    this.#queues.set(name, queue);
+    return queue;
   }
 }

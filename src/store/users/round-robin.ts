@@ -1,4 +1,5 @@
 // Runs tasks one at a time, taking callers in turn, so that a caller with many requests delays only itself.
+// p-queue would replace only `#run`: it has neither turns nor eviction, and is still busy when the caller of the last task resumes.
 
 interface Waiting {
   readonly begin: () => Promise<void>;

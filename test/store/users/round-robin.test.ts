@@ -1,5 +1,6 @@
 // Tests per-caller limits and fair queuing among many concurrent callers.
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { CallerLimit } from "../../../src/store/users/caller-limit.js";
@@ -62,6 +63,15 @@ test("each caller runs a few tasks, queues the next in order, and has the rest r
     }
   };
   await fc.assert(fc.asyncProperty(steps, run), propertyRuns(60));
+});
+
+test("a task that has waited runs in the async context of its own call", async () => {
+  const limit = new CallerLimit(1, MAX_WAITING, tooMuch);
+  const trace = new AsyncLocalStorage<string>();
+  const run = (id: string) => trace.run(id, () => limit.run("ann", async () => trace.getStore()));
+  const seen = await Promise.all(["first", "second"].map(run));
+  trace.disable();
+  expect(seen).toEqual(["first", "second"]);
 });
 
 test("callers take turns, and a full queue evicts from the caller with the most tasks", async () => {
