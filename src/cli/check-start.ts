@@ -3,7 +3,7 @@
 import { stat } from "node:fs/promises";
 import { isIPv4 } from "node:net";
 import { type AnyPlacementConfig, checkPlacementConfig } from "../store/config.js";
-import { messageOf } from "../util/thrown.js";
+import { hasCode, messageOf } from "../util/thrown.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 import type { Output } from "./output.js";
 import { describeStartFailure } from "./processes/start-failure.js";
@@ -24,7 +24,7 @@ export async function checkStart(config: AnyPlacementConfig, output: Output): Pr
 
 function isFileOutOfReach(problem: unknown): boolean {
   const cause = problem instanceof Error ? problem.cause : undefined;
-  return cause instanceof Error && "code" in cause && (cause.code === "ENOENT" || cause.code === "EACCES");
+  return hasCode(cause, "ENOENT", "EACCES");
 }
 
 function requireSeparatePorts(config: AnyPlacementConfig): void {

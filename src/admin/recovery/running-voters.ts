@@ -9,6 +9,7 @@ import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { isJoint, type Membership } from "../../raft/runtime/membership/membership.js";
 import { splitAddress } from "../../rpc/dialing/address.js";
 import { PATIENT_CONNECT } from "../../rpc/sessions/address-race.js";
+import { hasCode } from "../../util/thrown.js";
 import { hasMajority } from "./plan-recovery.js";
 
 interface Change {
@@ -141,7 +142,7 @@ async function connectTo(address: string): Promise<Contact["result"]> {
     await once(socket, "connect", { signal: AbortSignal.timeout(DEADLINE_MS) });
     return "responded";
   } catch (error) {
-    return error instanceof Error && "code" in error && error.code === "ECONNREFUSED" ? "refused" : "silent";
+    return hasCode(error, "ECONNREFUSED") ? "refused" : "silent";
   } finally {
     socket.destroy();
   }

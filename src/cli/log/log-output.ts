@@ -4,6 +4,7 @@
 import { write, writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
+import { hasCode } from "../../util/thrown.js";
 
 /** Writes bytes, and resolves with the number that were written. */
 export type WriteBytes = (bytes: Buffer) => Promise<number>;
@@ -92,5 +93,5 @@ export function logToStandardOutput(onResume: (dropped: number) => void): LogOut
 
 /** Returns true if the pipe is full because its reader is slow. */
 function isBusy(error: unknown): boolean {
-  return error instanceof Error && "code" in error && error.code === "EAGAIN";
+  return hasCode(error, "EAGAIN");
 }

@@ -6,6 +6,7 @@
 
 import dns, { type LookupAddress } from "node:dns";
 import type { Clock } from "../../util/clock.js";
+import { hasCode } from "../../util/thrown.js";
 import { TransportError } from "../transport-errors.js";
 
 export type Addresses = readonly [LookupAddress, ...LookupAddress[]];
@@ -128,7 +129,7 @@ export class Resolver {
       name.missingSinceMs = undefined;
       return undefined;
     } catch (error) {
-      if (error instanceof Error && "code" in error && error.code === "ENOTFOUND") {
+      if (hasCode(error, "ENOTFOUND")) {
         name.missingSinceMs ??= startedAtMs;
         if (startedAtMs - name.missingSinceMs >= MISSING_MS) name.addresses = undefined;
       }

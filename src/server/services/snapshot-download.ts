@@ -16,6 +16,7 @@ import { fromRecord, type Membership } from "../../raft/runtime/membership/membe
 import type { OpenSnapshot, OpenSnapshotOptions } from "../../raft/runtime/requests/maintenance.js";
 import type { Clock } from "../../util/clock.js";
 import { systemClock } from "../../util/system-clock.js";
+import { hasCode } from "../../util/thrown.js";
 import { membershipMessage } from "./membership/membership-message.js";
 import { StreamLimit } from "./stream-limit.js";
 
@@ -119,7 +120,7 @@ export class SnapshotDownloads {
 
 /** A full disk is no internal error, and the storage's advice is about transfers between nodes. */
 function explainFullDisk(error: unknown): never {
-  if (!(error instanceof Error && "code" in error && error.code === "noSpace")) throw error;
+  if (!hasCode(error, "noSpace")) throw error;
   throw new RaftNodeError(
     "noSpace",
     "this node's disk has no space for a snapshot: free some, or save the backup from another node (--from)",
