@@ -1,4 +1,4 @@
-// CRC-32 (IEEE 802.3) in plain JavaScript: for short data, for browsers, and for versions of Node.js without `zlib.crc32`.
+// CRC-32 (IEEE 802.3) in plain JavaScript: for browsers, and for short data, where a call into zlib costs more than the work.
 
 /** Four tables of 256 entries, for a byte that 0 to 3 others follow ("slicing by 4"). */
 const TABLES = Int32Array.from({ length: 4 * 256 }, (_, index) => {
