@@ -126,7 +126,7 @@ export async function embedRaftNode<M extends StateMachine>(
       files: (path) => gateway?.files?.(path) ?? consoleFile?.(path),
     });
     if (options.listen !== undefined) host.network.transport.announce();
-    keepCallingMembers(host, group.node.electionTimeoutMs);
+    keepCallingMembers(host, group.node.internals.electionTimeoutMs);
     discovery?.start();
     const close = () => groups.close();
     return { ...group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };

@@ -78,7 +78,7 @@ async function recordAlarms({ node, stateMachine, formats }: MemberRecordsOption
   const { progress, space } = node.status();
   // A follower's responses only say that it declines leadership, which can have other causes.
   const isInDoubt = progress.some(
-    ({ id, recentActive }) => id !== node.id && recentActive && differs(id, !node.hasFreeSpace(id)),
+    ({ id, recentActive }) => id !== node.id && recentActive && differs(id, !node.internals.hasFreeSpace(id)),
   );
   const found = new Map([[node.id, space !== "ok"]]);
   for (const { id, metrics } of isInDoubt ? await formats.survey() : [])

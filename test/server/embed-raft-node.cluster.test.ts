@@ -220,7 +220,7 @@ const ADDRESS_INPUTS: Readonly<Record<string, (node: RaftNode, address: string) 
   addLearner: (node, address) => node.addLearner(4, address),
   updateAddress: (node, address) => node.updateAddress(1, address),
   changeMembership: (node, address) => node.changeMembership([{ type: "addVoter", id: 4, address }]),
-  changeMembershipTo: (node, address) => node.changeMembershipTo([{ id: 1, address }]),
+  changeMembershipTo: (node, address) => node.internals.changeMembershipTo([{ id: 1, address }]),
 };
 
 test("every membership change requires a dialable address, in any valid form", async () => {

@@ -10,7 +10,7 @@ import type { GroupId, LogIndex } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { fromRecord, wasRemoved } from "../../raft/runtime/membership/membership.js";
 import { SILENT } from "../../raft/runtime/options.js";
-import type { StateOwner } from "../../raft/runtime/ports/state-machine.js";
+import type { StateOwner } from "../../raft/runtime/ports/machine-hooks.js";
 import { type StatePosition, statePosition } from "../../raft/runtime/snapshots/state-position.js";
 import { loadLogFile } from "../../raft/storage/log/loading/load-log.js";
 import type { LoadedLog } from "../../raft/storage/log/loading/loaded-log.js";

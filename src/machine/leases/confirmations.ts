@@ -3,6 +3,7 @@
 import type { Term } from "../../raft/core/types.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { WithInternals } from "../../raft/runtime/node-internals.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
@@ -17,7 +18,7 @@ export class Confirmations {
   #next: Promise<void> | undefined;
 
   constructor(
-    private readonly node: Pick<RaftNode, "isLeader" | "term" | "confirmMajority">,
+    private readonly node: Pick<RaftNode, "isLeader" | "term"> & WithInternals<"confirmMajority">,
     private readonly term: Term,
     private readonly clock: Clock,
   ) {}
@@ -33,7 +34,7 @@ export class Confirmations {
     this.#waitingSinceMs ??= this.#askedMs;
     this.#inFlight += 1;
     try {
-      await this.node.confirmMajority(options);
+      await this.node.internals.confirmMajority(options);
     } finally {
       this.#inFlight -= 1;
     }

@@ -106,7 +106,7 @@ export class GroupSetup {
     if (last?.reason === "proposalDropped")
       return new RaftNodeError(last.reason, last.lastFailure ?? last.message, detail);
     // The preparation may still be waiting, so its own error cannot name the missing nodes.
-    const { awaitedVoters } = this.port.node;
+    const awaitedVoters = this.port.node.internals?.awaitedVoters;
     if (awaitedVoters !== undefined) return new RaftNodeError("noLeader", awaitedVoters, detail);
     return withFacts(new RaftNodeError("noLeader", cause.message, detail), factsOf(cause));
   }

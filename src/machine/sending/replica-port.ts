@@ -4,6 +4,7 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
 import type { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { NodeInternals } from "../../raft/runtime/node-internals.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { Clock } from "../../util/clock.js";
 import type { Logger } from "../../util/logger.js";
@@ -24,9 +25,7 @@ export interface ReplicaPort {
   > &
     Partial<Pick<RaftNode, "isQuarantined">> & {
       /** @internal */
-      readonly hasUrgentCalls?: boolean;
-      /** @internal */
-      readonly awaitedVoters?: string | undefined;
+      readonly internals?: Pick<NodeInternals, "hasUrgentCalls" | "awaitedVoters" | "wake">;
     };
   readonly clock: Clock;
   readonly logger: Logger;

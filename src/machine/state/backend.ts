@@ -2,7 +2,8 @@
 
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateFailure } from "../../raft/runtime/health/state-failure.js";
-import type { StateContents, StateOwner } from "../../raft/runtime/ports/state-machine.js";
+import type { StateOwner } from "../../raft/runtime/ports/machine-hooks.js";
+import type { StateContents } from "../../raft/runtime/ports/state-machine.js";
 import type { Work, WorkClock } from "../../util/work.js";
 import type { ChangeHistory } from "../feed/change-history.js";
 import type { Budget } from "../handlers/budget.js";
@@ -19,7 +20,7 @@ export interface StateBackend<State> {
   readonly state: State;
   readonly appliedIndex: LogIndex;
   readonly durableIndex: LogIndex;
-  /** See `StateMachine.stateOwner`. A state in memory does not store it. */
+  /** See `MachineHooks.stateOwner`. A state in memory does not store it. */
   owner?: StateOwner | undefined;
   /** The size of the file that holds the state, if there is one. */
   readonly fileBytes?: number | undefined;
@@ -61,7 +62,7 @@ export interface StateBackend<State> {
   pin(): Promise<PinnedRecords>;
   /** See `StateMachine.contents`. @param version the version of the program */
   contents(version: number, clock: WorkClock): StateContents | Promise<StateContents | undefined>;
-  /** See `StateMachine.changeChecksum`. */
+  /** See `MachineHooks.changeChecksum`. */
   readonly changeChecksum: number;
   restore(
     appliedIndex: LogIndex,

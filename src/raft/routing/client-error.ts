@@ -8,6 +8,7 @@ import { messageOf } from "../../util/thrown.js";
 import type { NodeId } from "../core/types.js";
 import { factsOf } from "../runtime/error-facts.js";
 import { RaftNodeError } from "../runtime/errors.js";
+import type { NodeInternals } from "../runtime/node-internals.js";
 import { type ErrorReason, REASONS } from "../runtime/outcomes.js";
 import { ServiceError } from "./errors.js";
 
@@ -21,8 +22,8 @@ export type CallPurpose = "read" | "write";
 export interface LeaderView {
   readonly leaderId: NodeId | undefined;
   readonly leaderAddress: string | undefined;
-  /** @internal A likely reason why there is no leader. */
-  readonly copyWarning?: string | undefined;
+  /** @internal The warning is a likely reason why there is no leader. */
+  readonly internals?: Pick<NodeInternals, "copyWarning">;
 }
 
 const LACKS_LEADER: ReadonlySet<ErrorReason> = new Set(["noLeader", "notLeader", "deadlineExceeded"]);
@@ -39,7 +40,8 @@ export function clientError(
 ): ConnectError {
   const reason = reasonOf(error);
   const { outcome } = error instanceof RaftNodeError ? error : REASONS[reason];
-  const cause = LACKS_LEADER.has(reason) && leader.leaderId === undefined ? leader.copyWarning : undefined;
+  const cause =
+    LACKS_LEADER.has(reason) && leader.leaderId === undefined ? leader.internals?.copyWarning : undefined;
   const message = cause === undefined ? clientMessageOf(error) : `${clientMessageOf(error)}; ${cause}`;
   return new ConnectError(message, Code[REASONS[reason].code], undefined, [
     {

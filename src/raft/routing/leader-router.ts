@@ -12,10 +12,10 @@ import { tryAsync } from "../../util/try-async.js";
 import { defined } from "../core/defined.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import { RaftNodeError } from "../runtime/errors.js";
+import type { NodeInternals } from "../runtime/node-internals.js";
 import type { ReadIndexOptions } from "../runtime/requests/reads.js";
 import { quarantined, stateLost } from "../runtime/requests/request-errors.js";
 import type { NodeEvents } from "../runtime/status/events.js";
-import type { Stuck } from "../runtime/status/status.js";
 import { ServiceError, ShuttingDown } from "./errors.js";
 import { FormerLeaderTimeout } from "./former-leader-timeout.js";
 import { type CallBudgetLimits, DEFAULT_CALL_BUDGET, type RoutedRequest } from "./request.js";
@@ -29,24 +29,17 @@ export interface RoutedNode {
   readonly leaderAddress: string | undefined;
   /** Whether the node belongs to a cluster. Default true. */
   readonly isMember?: boolean | undefined;
-  /** Set while the node forms or joins a cluster by itself. */
-  readonly waitingFor?: string | undefined;
-  /** @internal */
-  readonly awaitedVoters?: string | undefined;
-  /** @internal */
-  readonly forming?: { readonly ignoresPeers: boolean } | undefined;
   /** The local state must not be read. Default false. */
   readonly isStateLost?: boolean | undefined;
   /** The local state has diverged, and must not be read. Default false. */
   readonly isQuarantined?: boolean | undefined;
   /** The error that has stopped the node, if any. */
   readonly failure?: Error | undefined;
-  /** Wakes a sleeping group, so that it notices whether its leader is gone. */
-  wake?(): void;
-  /** Tells a sleeping group that a call depends on its leader. */
-  markInUse?(): void;
   /** @internal */
-  watchProgress?(listener: (stuck: Stuck) => void): Cancel;
+  readonly internals?: Pick<
+    NodeInternals,
+    "waitingFor" | "awaitedVoters" | "forming" | "copyWarning" | "wake" | "markInUse" | "watchProgress"
+  >;
   readIndex(options?: ReadIndexOptions): Promise<LogIndex>;
   on(event: "leader", listener: (event: NodeEvents["leader"]) => void): Cancel;
 }
@@ -123,7 +116,7 @@ export class LeaderRouter {
     const node = this.#node;
     this.#lastUsedMs = this.clock.nowMs();
     if (node.isLeader) return write.here();
-    node.markInUse?.();
+    node.internals?.markInUse();
     if (!write.mayForward) requireLeader(node);
     request.address ??= node.leaderAddress;
     const { address, attempts } = request;
@@ -147,11 +140,11 @@ export class LeaderRouter {
 
   /** @throws ServiceError `notMember`, or RaftNodeError `readDropped`, unless this node has a state that may be read */
   requireMember(): void {
-    const { id, isMember = true, isStateLost = false, waitingFor } = this.#node;
+    const { id, isMember = true, isStateLost = false, internals } = this.#node;
     if (isMember && isStateLost) throw stateLost("readDropped");
     if (this.#node.isQuarantined === true) throw quarantined("readDropped");
     if (isMember) return;
-    const cause = waitingFor ?? "it waits to be added (`member add`), or was removed";
+    const cause = internals?.waitingFor ?? "it waits to be added (`member add`), or was removed";
     throw new ServiceError(
       "notMember",
       `node ${id} is not a member of a cluster: ${cause}; use another node`,
@@ -213,7 +206,8 @@ export class LeaderRouter {
   /** Throws if this node is in no cluster. The error is the retryable `noLeader` only if the node will join without an operator. */
   #requireCluster(): void {
     if (this.#node.leaderId !== undefined) return;
-    const { isMember, waitingFor, awaitedVoters, forming } = this.#node;
+    const { isMember, internals } = this.#node;
+    const { waitingFor, awaitedVoters, forming } = internals ?? {};
     if (awaitedVoters !== undefined) throw new RaftNodeError("noLeader", awaitedVoters);
     const isOutside = isMember === false || forming?.ignoresPeers === true;
     if (isOutside && waitingFor !== undefined) throw new RaftNodeError("noLeader", waitingFor);

@@ -6,6 +6,7 @@ import { delay } from "../../util/delay.js";
 import { tryAsync } from "../../util/try-async.js";
 import { withFacts } from "../runtime/error-facts.js";
 import { RaftNodeError } from "../runtime/errors.js";
+import type { NodeInternals } from "../runtime/node-internals.js";
 import type { Failure } from "../runtime/outcomes.js";
 import type { NodeEvents } from "../runtime/status/events.js";
 import { ShuttingDown } from "./errors.js";
@@ -13,7 +14,8 @@ import type { RoutedRequest } from "./request.js";
 
 export interface RetrierOptions {
   readonly node: {
-    wake?(): void;
+    /** @internal */
+    readonly internals?: Pick<NodeInternals, "wake">;
     on(event: "leader", listener: (event: NodeEvents["leader"]) => void): Cancel;
   };
   readonly clock: Clock;
@@ -148,7 +150,7 @@ export class Retrier {
   /** Waits for the delay, or until a leader becomes known or the caller cancels. */
   #waitForLeader(request: RoutedRequest, delayMs: number): Promise<void> {
     const { node, clock } = this.options;
-    node.wake?.();
+    node.internals?.wake();
     return new Promise((resolve) => {
       const wake = (): void => {
         this.#waiting.delete(wake);

@@ -5,13 +5,13 @@ import type { NodeId } from "../core/types.js";
 import { adviceOf, remedy } from "../remedies/remedy.js";
 import { invalid } from "./errors.js";
 import type { DurableLog } from "./ports/log.js";
-import type { StateMachine, StateOwner } from "./ports/state-machine.js";
+import type { HookedMachine, StateOwner } from "./ports/machine-hooks.js";
 
 export interface StartingNode {
   readonly id: NodeId;
   readonly clusterId: string;
   readonly log: DurableLog;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: HookedMachine;
   readonly formerClusterIds?: (() => Promise<readonly string[]>) | undefined;
 }
 

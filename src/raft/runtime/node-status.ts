@@ -4,22 +4,16 @@ import { withJson } from "../core/json-view.js";
 import type { Runtime } from "./runtime.js";
 import type { NodeStatus } from "./status/status.js";
 
-type DerivedField =
-  | "stuck"
-  | "waitingFor"
-  | "agreement"
-  | "leaderId"
-  | "leaderAddress"
-  | "mismatchedPeers"
-  | "snapshotFailure";
-
 /** The fields that a node also offers one by one. */
-type DerivedStatus = Pick<NodeStatus, DerivedField> & { readonly isMember: boolean };
+type DerivedStatus = Pick<NodeStatus, "agreement" | "leaderId" | "leaderAddress"> & {
+  readonly isMember: boolean;
+  readonly internals: Pick<NodeStatus, "stuck" | "waitingFor" | "mismatchedPeers" | "snapshotFailure">;
+};
 
 export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
   const { options, peers } = runtime;
   const core = runtime.coreStatus();
-  const { stuck, waitingFor } = node;
+  const { stuck, waitingFor, mismatchedPeers, snapshotFailure } = node.internals;
   const { id, clusterId, stateMachine, snapshots } = options;
   return withJson({
     id,
@@ -43,7 +37,7 @@ export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
     membership: peers.membership,
     member: node.isMember,
     ...(waitingFor !== undefined && { waitingFor }),
-    mismatchedPeers: node.mismatchedPeers,
+    mismatchedPeers,
     promotable: core.promotable,
     transferringTo: runtime.isLeader ? core.leadTransferee : undefined,
     progress: runtime.isLeader ? (core.progress ?? []) : [],
@@ -53,7 +47,7 @@ export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
     readysInFlight: runtime.readysInFlight,
     slowWriteMs: runtime.slowWriteMs,
     applyLagMs: runtime.applyLag.measureMs(),
-    snapshotFailure: node.snapshotFailure,
+    snapshotFailure,
     space: runtime.space,
   });
 }

@@ -12,7 +12,7 @@ export class MissingMembers {
   constructor(
     private readonly node: Pick<
       DiscoveringNode,
-      "id" | "isLeader" | "leaderAddress" | "membership" | "isActive"
+      "id" | "isLeader" | "leaderAddress" | "membership" | "internals"
     >,
     private readonly visit: Visit,
   ) {}
@@ -22,7 +22,7 @@ export class MissingMembers {
     const { node } = this;
     // Only a leader hears from every member. Any other node calls nobody while it has a leader, and all members while it has none.
     const isMissing = (id: NodeId): boolean =>
-      node.isLeader ? !node.isActive(id) : id !== node.id && node.leaderAddress === undefined;
+      node.isLeader ? !node.internals.isActive(id) : id !== node.id && node.leaderAddress === undefined;
     const missing = new Map([...node.membership.addresses].filter(([id]) => isMissing(id)));
     for (const id of this.#emptied) if (!missing.has(id)) this.#emptied.delete(id);
     for (const [id, address] of missing) if (!this.#inFlight.has(id)) void this.#callMember(id, address);

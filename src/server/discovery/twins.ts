@@ -17,10 +17,7 @@ import { REPEAT_WARNING_MS } from "./wait-log.js";
 const ELECTION_TIMEOUTS_BETWEEN_CALLS = 5;
 
 export interface TwinsOptions {
-  readonly node: Pick<
-    DiscoveringNode,
-    "id" | "electionTimeoutMs" | "leaderId" | "membership" | "copyWarning"
-  >;
+  readonly node: Pick<DiscoveringNode, "id" | "leaderId" | "membership" | "internals">;
   readonly address: string;
   readonly addresses: readonly string[];
   readonly clock: Pick<Clock, "nowMs">;
@@ -41,8 +38,12 @@ export class Twins {
   constructor(options: TwinsOptions, visit: Visit) {
     const { node, clock } = options;
     this.#options = options;
-    this.#visits = new PeriodicVisits(visit, clock, ELECTION_TIMEOUTS_BETWEEN_CALLS * node.electionTimeoutMs);
-    this.#revisits = new PeriodicVisits(visit, clock, node.electionTimeoutMs);
+    this.#visits = new PeriodicVisits(
+      visit,
+      clock,
+      ELECTION_TIMEOUTS_BETWEEN_CALLS * node.internals.electionTimeoutMs,
+    );
+    this.#revisits = new PeriodicVisits(visit, clock, node.internals.electionTimeoutMs);
     this.#unasked = this.#isSoleVoter ? this.#strangers() : [];
   }
 
@@ -50,7 +51,7 @@ export class Twins {
   get refusal(): string | undefined {
     const { node, addresses } = this.#options;
     if (addresses.length < 2 || !this.#isSoleVoter) return undefined;
-    const problem = this.#twinProblem ?? node.copyWarning ?? this.#unaskedProblem;
+    const problem = this.#twinProblem ?? node.internals.copyWarning ?? this.#unaskedProblem;
     return problem && `it leads alone, although its addresses list other nodes; ${problem}`;
   }
 

@@ -1,10 +1,11 @@
 // Publishes what a node waits for, in its status and in its log. Only a long wait is a warning, because nodes start at different
 // times.
 
+import type { WithInternals } from "../../raft/runtime/node-internals.js";
 import type { Clock } from "../../util/clock.js";
 import type { Logger } from "../../util/logger.js";
 import { SLOW_LEARNER_WARNING } from "./advice.js";
-import type { DiscoveringNode, Wait } from "./ports.js";
+import type { Wait } from "./ports.js";
 
 export const ELECTION_TIMEOUTS_BEFORE_WARNING = 5;
 export const REPEAT_WARNING_MS = 60_000;
@@ -18,7 +19,7 @@ export class WaitLog {
   #warnOfLagAtMs: number | undefined;
 
   constructor(
-    private readonly node: Pick<DiscoveringNode, "electionTimeoutMs" | "reportWaiting">,
+    private readonly node: WithInternals<"electionTimeoutMs" | "reportWaiting">,
     private readonly clock: Pick<Clock, "nowMs">,
     private readonly logger: Logger,
   ) {}
@@ -28,7 +29,7 @@ export class WaitLog {
     const reason = wait?.reason;
     const isNew = reason !== this.#reason;
     this.#reason = reason;
-    node.reportWaiting(reason);
+    node.internals.reportWaiting(reason);
     if (reason === undefined || wait?.isProgressing) this.#warnAtMs = undefined;
     if (reason === undefined) {
       this.#warnOfLagAtMs = undefined;
@@ -37,7 +38,7 @@ export class WaitLog {
     if (isNew) logger.info({}, reason);
     if (wait?.isCatchingUp) this.#warnIfLagLasts();
     if (wait?.isProgressing) return;
-    const dueMs = clock.nowMs() + ELECTION_TIMEOUTS_BEFORE_WARNING * node.electionTimeoutMs;
+    const dueMs = clock.nowMs() + ELECTION_TIMEOUTS_BEFORE_WARNING * node.internals.electionTimeoutMs;
     // A new reason need not wait for `REPEAT_WARNING_MS`. It never postpones a warning, or changing reasons would never cause one.
     this.#warnAtMs = Math.min(this.#warnAtMs ?? dueMs, isNew ? dueMs : Number.POSITIVE_INFINITY);
     if (clock.nowMs() < this.#warnAtMs) return;
@@ -47,7 +48,7 @@ export class WaitLog {
 
   #warnIfLagLasts(): void {
     const { node, clock, logger } = this;
-    this.#warnOfLagAtMs ??= clock.nowMs() + ELECTION_TIMEOUTS_TO_CATCH_UP * node.electionTimeoutMs;
+    this.#warnOfLagAtMs ??= clock.nowMs() + ELECTION_TIMEOUTS_TO_CATCH_UP * node.internals.electionTimeoutMs;
     if (clock.nowMs() < this.#warnOfLagAtMs) return;
     this.#warnOfLagAtMs = clock.nowMs() + REPEAT_WARNING_MS;
     logger.warn({ needsAction: true }, SLOW_LEARNER_WARNING);

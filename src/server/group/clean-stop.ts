@@ -25,13 +25,13 @@ export class CleanStop {
   /** Lets the followers learn what this leader has committed. If they are stopping too, no later leader tells them. */
   async informFollowers(timeoutMs: number): Promise<void> {
     const { node, clock } = this;
-    if (!this.#runsHandlers || !node.isLeader || node.isIdle) return;
+    if (!this.#runsHandlers || !node.isLeader || node.internals.isIdle) return;
     // Only the responses to heartbeats report what the followers know.
-    node.wake();
+    node.internals.wake();
     const { commit } = node;
     const isUninformed = ({ committedIndex, recentActive, state }: ProgressStatus): boolean =>
       committedIndex < commit && (recentActive || state === "Replicate");
-    const untilMs = clock.nowMs() + Math.min(timeoutMs, node.electionTimeoutMs);
+    const untilMs = clock.nowMs() + Math.min(timeoutMs, node.internals.electionTimeoutMs);
     await this.#waitUntil(() => !node.status().progress.some(isUninformed), untilMs);
   }
 
@@ -39,10 +39,11 @@ export class CleanStop {
   async prepare(timeoutMs: number): Promise<void> {
     const { node, clock } = this;
     this.#isPrepared = true;
-    if (!this.#runsHandlers || (node.isIdle && node.applied === node.commit) || !this.#canAdvance) return;
+    if (!this.#runsHandlers || (node.internals.isIdle && node.applied === node.commit) || !this.#canAdvance)
+      return;
     const untilMs = clock.nowMs() + timeoutMs;
     // The replicas of an idle group know all commits.
-    if (!node.isLeader && !node.isIdle) {
+    if (!node.isLeader && !node.internals.isIdle) {
       let hasEnded = false;
       void Promise.allSettled([node.readIndex({ deadlineMs: timeoutMs })]).then(() => {
         hasEnded = true;

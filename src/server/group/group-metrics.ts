@@ -47,7 +47,7 @@ export function metricsPage<M extends StateMachine>(
     own?.(text);
   };
   return () => {
-    node.probeProgress();
+    node.internals.probeProgress();
     return prometheusText({ status: node.status(), metrics: metrics(), quotaBytes, version, more });
   };
 }

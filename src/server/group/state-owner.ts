@@ -4,7 +4,7 @@ import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { foreignState } from "../../raft/runtime/identity.js";
-import type { StateOwner } from "../../raft/runtime/ports/state-machine.js";
+import type { StateOwner } from "../../raft/runtime/ports/machine-hooks.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 
 /** @throws StorageFault `foreignCluster` */

@@ -15,6 +15,7 @@ import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Membership } from "../../raft/runtime/membership/membership.js";
+import type { NodeInternals } from "../../raft/runtime/node-internals.js";
 import type { CompactedLog, CompactLogOptions } from "../../raft/runtime/requests/maintenance.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import {
@@ -37,6 +38,8 @@ import { type ComparedNode, stateRepairCalls } from "./state-comparison.js";
 
 /** The part of a RaftNode that this service uses. */
 export interface AdministeredNode extends SnapshottedNode, ChangedNode, ComparedNode {
+  /** @internal */
+  readonly internals: Pick<NodeInternals, "openSnapshot" | "changeMembershipTo" | "inspectState">;
   transferLeadership(to?: NodeId, options?: CallOptions): Promise<NodeId>;
   initialize(members: readonly InitialMember[], options?: CallOptions): Promise<Membership>;
   compact(options?: CompactLogOptions): Promise<CompactedLog>;

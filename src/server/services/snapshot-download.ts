@@ -13,7 +13,7 @@ import { ServiceError } from "../../raft/routing/errors.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { fromRecord, type Membership } from "../../raft/runtime/membership/membership.js";
-import type { OpenSnapshot, OpenSnapshotOptions } from "../../raft/runtime/requests/maintenance.js";
+import type { NodeInternals } from "../../raft/runtime/node-internals.js";
 import type { Clock } from "../../util/clock.js";
 import { systemClock } from "../../util/system-clock.js";
 import { hasCode } from "../../util/thrown.js";
@@ -24,7 +24,8 @@ import { StreamLimit } from "./stream-limit.js";
 export interface SnapshottedNode {
   readonly clusterId: string;
   takeSnapshot(options?: CallOptions): Promise<Snapshot>;
-  openSnapshot(options?: OpenSnapshotOptions): Promise<OpenSnapshot>;
+  /** @internal */
+  readonly internals: Pick<NodeInternals, "openSnapshot">;
 }
 
 /** Far below the message limit of any listener, yet large enough for big snapshots. */
@@ -100,7 +101,7 @@ export class SnapshotDownloads {
 
   async *#read(take: boolean, signal: AbortSignal): AsyncGenerator<DownloadSnapshotResponse> {
     const deadlineMs = LONG_WORK_BUDGET.maxDeadlineMs;
-    const { snapshot, body } = await this.node
+    const { snapshot, body } = await this.node.internals
       .openSnapshot({ take, signal, deadlineMs })
       .catch(explainFullDisk);
     try {

@@ -16,6 +16,7 @@ import { ServiceError } from "../../raft/routing/errors.js";
 import { BUCKETS } from "../../raft/runtime/comparison/inspection.js";
 import type { StateComparison } from "../../raft/runtime/comparison/verdict.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import type { NodeInternals } from "../../raft/runtime/node-internals.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { StateAgreement } from "../../raft/runtime/status/status.js";
 import { Wakeup } from "../../util/wakeup.js";
@@ -24,7 +25,11 @@ import { LONG_WORK_BUDGET } from "./snapshot-download.js";
 import { StreamLimit } from "./stream-limit.js";
 
 /** The part of a RaftNode that these RPCs use. Without it, they fail with `unsupported`. */
-export type ComparedNode = Partial<Pick<RaftNode, "compareStates" | "inspectState" | "rebuildState">>;
+export type ComparedNode = Partial<Pick<RaftNode, "compareStates" | "rebuildState">>;
+
+interface InspectedNode extends ComparedNode {
+  readonly internals: Partial<Pick<NodeInternals, "inspectState">>;
+}
 
 const MAX_INSPECTIONS = 4;
 
@@ -41,7 +46,7 @@ export function compareStatesCall(
 }
 
 export function stateRepairCalls(
-  node: ComparedNode,
+  node: InspectedNode,
   calls: LeaderCalls,
 ): Pick<ServiceImpl<typeof RaftAdminService>, "inspectState" | "rebuildState"> {
   const limit = new StreamLimit(
@@ -70,7 +75,7 @@ export function agreementMessage(agreement: StateAgreement): StateAgreementMessa
 
 /** A slow client gets only the latest scan. */
 async function* inspect(
-  node: ComparedNode,
+  node: InspectedNode,
   buckets: readonly number[],
   signal: AbortSignal,
 ): AsyncGenerator<InspectStateResponse> {
@@ -82,7 +87,7 @@ async function* inspect(
     latest = found;
     wake();
   };
-  const cancel = node.inspectState?.({ buckets: new Set(buckets), onScan }) ?? unsupported();
+  const cancel = node.internals.inspectState?.({ buckets: new Set(buckets), onScan }) ?? unsupported();
   signal.addEventListener("abort", wake);
   try {
     while (!signal.aborted) {

@@ -36,7 +36,7 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
   const hasRecords = (): boolean => hasFeature(machine.commandFormats.allowed, "memberRecords");
 
   const list = async (membership = membershipMessage(node.membership)): Promise<MemberList> => {
-    const { unconfirmedAddress } = node;
+    const { unconfirmedAddress } = node.internals;
     const members = membership.members.map(async ({ id, address, learner }) => {
       const member = { ID: id, isLearner: learner, peerURLs: urls(address) };
       const profile = machine.members.get(id)?.profile;

@@ -21,7 +21,7 @@ import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../../src/gen/records/raft_pb.js";
 import { newConfState, newNormalEntry } from "../../../src/raft/core/messages.js";
-import type { StateOwner } from "../../../src/raft/runtime/ports/state-machine.js";
+import type { StateOwner } from "../../../src/raft/runtime/ports/machine-hooks.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";

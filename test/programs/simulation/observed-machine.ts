@@ -1,7 +1,8 @@
 // Wraps a node's state machine, and reports its inputs, results and state to the invariants.
 
 import { maxOf } from "../../../src/raft/core/types.js";
-import type { Command, StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
+import type { HookedMachine } from "../../../src/raft/runtime/ports/machine-hooks.js";
+import type { Command } from "../../../src/raft/runtime/ports/state-machine.js";
 import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { tookEffect } from "./effects.js";
 import type { Observation, Run } from "./observation.js";
@@ -18,7 +19,7 @@ export function observedMachine(
   run: Run,
   machine: KvStateMachine,
   { observe, note, beforeCommand }: MachineObserver,
-): StateMachine {
+): HookedMachine {
   const stateIs = (): void => {
     const { appliedIndex, revision: head, history, compactedRevision } = machine;
     const keys = digestAt(machine, head);

@@ -2,8 +2,9 @@
 
 import { assert, expect, test } from "vitest";
 import { type RaftNodeOptions, SILENT } from "../../../src/raft/runtime/options.js";
+import type { StateOwner } from "../../../src/raft/runtime/ports/machine-hooks.js";
 import type { SnapshotSink } from "../../../src/raft/runtime/ports/snapshot-store.js";
-import type { Command, StateMachine, StateOwner } from "../../../src/raft/runtime/ports/state-machine.js";
+import type { Command, StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { ManualClock, MemoryLog, MemoryNetwork, MemorySnapshots } from "../../../src/testing.js";
 import { gate } from "../../support/gate.js";
@@ -371,7 +372,7 @@ test("the log is not compacted behind a snapshot whose chunks come seconds late"
   const node = await host.start(lateRows(host, 4_000), { compaction: COMPACTION });
   await host.write(node, MANY_ROWS);
   await host.clock.advance(60_000);
-  expect(node.snapshotFailure).toContain(LATE_CHUNK);
+  expect(node.internals.snapshotFailure).toContain(LATE_CHUNK);
   await host.resultOf(node.stop({ saveMs: 1_000 }));
   expect(await host.rowsAfterRestart()).toEqual(MANY_ROWS);
 });
@@ -383,7 +384,7 @@ test("a snapshot is withdrawn however late its chunk comes, and no other is take
   await host.resultOf(node.takeSnapshot());
   await host.clock.advance(600_000);
   expect([host.snapshots.latest(), node.metrics.counters.snapshotFailures]).toEqual([undefined, 1]);
-  expect(node.snapshotFailure).toContain(LATE_CHUNK);
+  expect(node.internals.snapshotFailure).toContain(LATE_CHUNK);
   await expect(host.resultOf(node.takeSnapshot())).rejects.toThrow(LATE_CHUNK);
   await host.resultOf(node.stop({ saveMs: 1_000 }));
   expect(await host.rowsAfterRestart()).toEqual(["a", "b"]);

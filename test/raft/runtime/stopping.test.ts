@@ -20,8 +20,8 @@ async function durationMs(group: Group, work: Promise<unknown>): Promise<number>
 test.each<[string, (node: RaftNode) => Promise<void>, number]>([
   ["stop", (node) => node.stop(), ELECTION_MS],
   ["stop with handOverMs", (node) => node.stop({ handOverMs: 300 }), 300],
-  ["handOver", (node) => node.handOver(), ELECTION_MS],
-  ["handOver with deadlineMs", (node) => node.handOver({ deadlineMs: 300 }), 300],
+  ["handOver", (node) => node.internals.handOver(), ELECTION_MS],
+  ["handOver with deadlineMs", (node) => node.internals.handOver({ deadlineMs: 300 }), 300],
 ])("%s waits for the transfer, and then equally long for proposals", async (_, end, eachMs) => {
   const { group, leader } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgAppendResponse;
@@ -40,14 +40,14 @@ test("handOver() returns at once without a target or while the node is stopping"
     .node(1n)
     .propose(bytesOf("x"))
     .catch(() => {});
-  expect(await durationMs(alone, alone.node(1n).handOver())).toBe(0);
+  expect(await durationMs(alone, alone.node(1n).internals.handOver())).toBe(0);
   release();
   await alone.stop();
 
   const { group, leader } = await settledGroup();
   group.network.filter = () => false;
   void leader.node.stop();
-  expect(await durationMs(group, leader.node.handOver())).toBe(0);
+  expect(await durationMs(group, leader.node.internals.handOver())).toBe(0);
   await group.stop();
 });
 

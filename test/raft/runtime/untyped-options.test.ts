@@ -35,7 +35,7 @@ test("numbers work as the id of a node, of a preferred leader and of a peer", as
   const read = group.node(1n).readIndex();
   await group.settled(read);
   expect(await read).toBe(leader.commit);
-  expect(Reflect.apply(leader.hasFreeSpace, leader, [1])).toBe(true);
+  expect(Reflect.apply(leader.internals.hasFreeSpace, leader, [1])).toBe(true);
   await group.stop();
 });
 

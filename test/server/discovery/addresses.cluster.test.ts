@@ -160,7 +160,7 @@ test("without a majority, emptied nodes change nothing, and all nodes say what t
   const { voters } = node.membership;
   // The first empty node asks to join while the leader still takes the second member for active.
   await lost[0].replica.close();
-  await expect.poll(() => node.isActive(lost[0].replica.node.id)).toBe(false);
+  await expect.poll(() => node.internals.isActive(lost[0].replica.node.id)).toBe(false);
   await lost[1].replica.close();
   for (const pod of lost) await pod.start(pods, { dataDir: temporaryFolder() });
   for (const pod of pods)

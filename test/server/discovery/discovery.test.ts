@@ -39,7 +39,7 @@ async function start(addresses: readonly string[], discover: DiscoveryPeers["dis
     node,
     discovery,
     warnings,
-    pass: (count) => world.run(delay(world.clock, count * node.electionTimeoutMs)),
+    pass: (count) => world.run(delay(world.clock, count * node.internals.electionTimeoutMs)),
     async restart(listed = addresses) {
       pod.stop();
       await world.run(pod.start(listed));
@@ -82,7 +82,10 @@ test("a founder that cannot call its own address waits if a caller advertises it
   const { node, discovery, pass } = await start(["b:1"], () => new Promise(() => {}));
   discovery.meet(other({ address: "b:1", empty: true }));
   await pass(4);
-  expect([node.membership.voters, node.waitingFor]).toEqual([[], expect.stringContaining("same address")]);
+  expect([node.membership.voters, node.internals.waitingFor]).toEqual([
+    [],
+    expect.stringContaining("same address"),
+  ]);
 });
 
 test("a founder that has outlasted a node with data at its address forms no cluster, and says how to start over", async () => {
@@ -101,7 +104,7 @@ test("a founder that has failed to write the first membership still names itself
   const { node, discovery, pass } = await start(["b:1"], async (_, own) => own);
   vi.spyOn(node, "initialize").mockRejectedValue(new Error("the disk is full"));
   await pass(1.1);
-  expect(node.waitingFor).toBe("the disk is full");
+  expect(node.internals.waitingFor).toBe("the disk is full");
   expect(discovery.describe()).toMatchObject({ empty: true, founderId: node.id });
 });
 
@@ -120,7 +123,7 @@ test("a node that was added, and that its leader no longer calls, says how to ad
   );
   vi.spyOn(node, "term", "get").mockReturnValue(2n);
   await pass(2);
-  expect(node.waitingFor).toMatch(/a:1 has stopped calling this node; if it was removed, delete/);
+  expect(node.internals.waitingFor).toMatch(/a:1 has stopped calling this node; if it was removed, delete/);
 });
 
 test.each([
@@ -195,18 +198,18 @@ test("a sole voter refuses commands until it has asked the listed nodes, and whi
     return isRunning ? twinAt("c:1") : Promise.reject(new Error("connection refused"));
   });
   await pass(1);
-  expect(node.commandRefusal).toContain("it first asks");
+  expect(node.internals.commandRefusal).toContain("it first asks");
   open();
   await pass(20);
-  expect(node.commandRefusal).toContain("at c:1, two clusters have this cluster id");
+  expect(node.internals.commandRefusal).toContain("at c:1, two clusters have this cluster id");
   isRunning = false;
   await pass(2);
-  expect(node.commandRefusal).toBeUndefined();
+  expect(node.internals.commandRefusal).toBeUndefined();
 });
 
 test("a sole voter keeps accepting commands if a twin that it does not list calls it", async () => {
   const { node, discovery, pass } = await soleVoter(() => Promise.reject(new Error("connection refused")));
   await pass(1);
   discovery.meet(twinAt("stray:1"));
-  expect([node.isLeader, node.commandRefusal]).toEqual([true, undefined]);
+  expect([node.isLeader, node.internals.commandRefusal]).toEqual([true, undefined]);
 });

@@ -13,7 +13,7 @@ function warningsOf(waits: readonly (Wait | undefined)[]): number[] {
   const warned: number[] = [];
   let round = 0;
   const log = new WaitLog(
-    { electionTimeoutMs: ELECTION_MS, reportWaiting: () => {} },
+    { internals: { electionTimeoutMs: ELECTION_MS, reportWaiting: () => {} } },
     { nowMs: () => round * ELECTION_MS },
     { ...SILENT, warn: () => void warned.push(round) },
   );

@@ -222,7 +222,7 @@ describe.each<readonly [string, () => Promise<Subject>]>([
 
   test.each<readonly [string, (group: Subject["group"]) => Promise<unknown>]>([
     ["a snapshot", ({ node }) => node.takeSnapshot()],
-    ["a backup", ({ node }) => node.openSnapshot({ take: true })],
+    ["a backup", ({ node }) => node.internals.openSnapshot({ take: true })],
     ["a comparison", ({ node }) => node.compareStates()],
     ["a compaction", ({ node }) => node.compact({ file: true })],
   ])("stops when %s meets a damaged row", async (_, meet) => {

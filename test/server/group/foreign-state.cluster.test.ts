@@ -8,7 +8,7 @@ import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import { defineDurableMachine, table } from "../../../src/machine/index.js";
 import { openMachine } from "../../../src/machine/open-machine.js";
-import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
+import type { HookedMachine } from "../../../src/raft/runtime/ports/machine-hooks.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { addressesFor, startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -19,7 +19,7 @@ const machine = defineDurableMachine({ tables: { seats: table<string, string>() 
 const KINDS: readonly (readonly [
   name: string,
   stateDir: string,
-  open: (dir: string) => Promise<StateMachine>,
+  open: (dir: string) => Promise<HookedMachine>,
 ])[] = [
   ["the store", "kv", (dir) => KvStateMachine.open({ dir })],
   ["a durable machine", "state", (dir) => openMachine(machine, { dir })],

@@ -125,7 +125,7 @@ describe.each([
     if (hanging === undefined || healthy === undefined) throw new Error("a host is missing");
     await healthy.put("first", "1");
     await expect.poll(() => healthy.group.node.leaderId).toBeDefined();
-    if (hanging.group.node.isLeader) await hanging.group.node.handOver();
+    if (hanging.group.node.isLeader) await hanging.group.node.internals.handOver();
     await hanging.get("first");
     const release = hangStates(hanging.dataDir);
     const fill = async (name: string, mebibytes: number): Promise<void> => {
@@ -138,7 +138,7 @@ describe.each([
     // This fills the buffer of the state, and the 32 MiB in which the log caches entries that wait to be applied.
     await fill("early", 40);
     await expectStall(hanging);
-    await expect.poll(() => hanging.group.node.stuck?.cause).toBe("impaired");
+    await expect.poll(() => hanging.group.node.internals.stuck?.cause).toBe("impaired");
     const before = { bytes: retainedBytes(), applied: hanging.group.node.applied };
     await fill("late", 12);
     expect(retainedBytes() - before.bytes).toBeLessThan(6 * MIB);
@@ -148,7 +148,7 @@ describe.each([
     await healthy.put("last", "2");
     release();
     await expect.poll(() => hanging.group.node.applied).toBeGreaterThanOrEqual(healthy.group.node.applied);
-    await expect.poll(() => hanging.group.node.stuck).toBeUndefined();
+    await expect.poll(() => hanging.group.node.internals.stuck).toBeUndefined();
     expect(await hanging.get("last")).toBe("2");
   });
 
@@ -175,7 +175,7 @@ describe.each([
 
     release();
     await expect.poll(() => node.applied).toBeGreaterThanOrEqual(healthy.group.node.applied);
-    await expect.poll(() => node.stuck).toBeUndefined();
+    await expect.poll(() => node.internals.stuck).toBeUndefined();
     expect(await hanging.get("last")).toBe("4");
   });
 

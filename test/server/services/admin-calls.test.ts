@@ -44,6 +44,17 @@ const reader: SnapshotReader = {
   close: async () => {},
 };
 
+/** What routing asks of a node that neither sleeps nor waits for its cluster. */
+const QUIET_INTERNALS: NonNullable<RoutedNode["internals"]> = {
+  waitingFor: undefined,
+  awaitedVoters: undefined,
+  copyWarning: undefined,
+  forming: { enable() {}, ignoresPeers: false, refusal: undefined },
+  wake() {},
+  markInUse() {},
+  watchProgress: () => () => {},
+};
+
 /** A fake node that only records its calls. */
 function recordingNode(id: bigint) {
   const done: string[] = [];
@@ -71,10 +82,8 @@ function recordingNode(id: bigint) {
     promote: (...given) => record(MEMBERSHIP, "promote", ...given),
     removeNode: (...given) => record(MEMBERSHIP, "removeNode", ...given),
     updateAddress: (...given) => record(MEMBERSHIP, "updateAddress", ...given),
-    changeMembershipTo: (...given) => record(MEMBERSHIP, "changeMembershipTo", ...given),
     transferLeadership: (...given) => record(2n, "transferLeadership", ...given),
     takeSnapshot: (...given) => record(SNAPSHOT, "takeSnapshot", ...given),
-    openSnapshot: (...given) => record({ snapshot: SNAPSHOT, body: reader }, "openSnapshot", ...given),
     compact: (...given) => record({ firstIndex: 4n, fileBytes: 5, freeBytes: 6 }, "compact", ...given),
     rebuildState: (...given) =>
       record(
@@ -82,11 +91,16 @@ function recordingNode(id: bigint) {
         "rebuildState",
         ...given,
       ),
-    inspectState: ({ buckets }) => {
-      done.push(`inspectState ${[...buckets]}`);
-      return () => {};
-    },
     propose: (data) => record({ index: 9n, result: data }, "propose", [...data]),
+    internals: {
+      changeMembershipTo: (...given) => record(MEMBERSHIP, "changeMembershipTo", ...given),
+      openSnapshot: (...given) => record({ snapshot: SNAPSHOT, body: reader }, "openSnapshot", ...given),
+      inspectState: ({ buckets }) => {
+        done.push(`inspectState ${[...buckets]}`);
+        return () => {};
+      },
+      ...QUIET_INTERNALS,
+    },
   };
   return { node, done };
 }
@@ -444,8 +458,7 @@ describe("a download that ends early", () => {
         state.open -= 1;
       },
     };
-    const node = {
-      ...recordingNode(1n).node,
+    const internals = {
       openSnapshot: async () => {
         failAt("snapshot");
         state.open += 1;
@@ -453,7 +466,7 @@ describe("a download that ends early", () => {
         return { snapshot: { ...SNAPSHOT, data }, body };
       },
     };
-    const downloads = new SnapshotDownloads(node);
+    const downloads = new SnapshotDownloads({ ...recordingNode(1n).node, internals });
     const download = async (signal = new AbortController().signal) => {
       const chunks: Uint8Array[] = [];
       for await (const { part } of downloads.download(false, signal)) {

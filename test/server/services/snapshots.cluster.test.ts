@@ -5,7 +5,7 @@ import { readdirSync } from "node:fs";
 import { connect } from "node:http2";
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { noDiskSpace } from "../../../src/raft/storage/snapshots/snapshot-file.js";
 import { adminRoutes } from "../../../src/server/services/admin-service.js";
@@ -69,7 +69,7 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
     await leader.node.propose(Buffer.from("word"));
     const chunkCount = 256;
     let read = 0;
-    const { snapshot, body } = await leader.node.openSnapshot();
+    const { snapshot, body } = await leader.node.internals.openSnapshot();
     await body.close();
     const chunk = new Uint8Array(256 * 1024);
     const large = { sizeBytes: chunkCount * chunk.length, close: async () => {} };
@@ -78,15 +78,10 @@ describe.each(PROTOCOLS)("a backup over %s", (protocol) => {
       return chunk;
     };
     // This body counts every chunk that is read.
-    const node = new Proxy(leader.node, {
-      get: (target, name) => {
-        if (name === "openSnapshot") {
-          return async () => ({ snapshot, body: { ...large, read: async () => readChunk() } });
-        }
-        const value: unknown = Reflect.get(target, name, target);
-        return typeof value === "function" ? value.bind(target) : value;
-      },
-    });
+    const { node } = leader;
+    const counted = { ...large, read: async () => readChunk() };
+    const opening = vi.spyOn(node.internals, "openSnapshot").mockResolvedValue({ snapshot, body: counted });
+    onTestFinished(() => opening.mockRestore());
     const { address } = await serve(adminRoutes({ node, calls: leader.calls, dialer: FAKE_DIALER }));
     // connect-node's client reads 64 MiB ahead, so the test uses a raw session.
     const session = connect(`http://${address}`);
@@ -166,7 +161,11 @@ test("a failed snapshot is reported and the node keeps working", async () => {
 
 test("a node whose disk is full refuses a download with noSpace, and advises another node", async () => {
   const fail = () => Promise.reject(noDiskSpace("1.tmp", "the disk is full"));
-  const downloads = new SnapshotDownloads({ clusterId: "c", takeSnapshot: fail, openSnapshot: fail });
+  const downloads = new SnapshotDownloads({
+    clusterId: "c",
+    takeSnapshot: fail,
+    internals: { openSnapshot: fail },
+  });
   await expect(downloads.download(true, new AbortController().signal).next()).rejects.toMatchObject({
     name: "RaftNodeError",
     message: expect.stringContaining("another node"),

@@ -76,7 +76,7 @@ test("the limit on concurrent backups is shared by all ports", async () => {
   const routes = etcdRoutes(parts);
   const ports = [1, 2].map(() => createClient(Maintenance, createRouterTransport(routes)));
   // All backups hang.
-  const open = vi.spyOn(parts.node, "openSnapshot").mockReturnValue(new Promise(() => {}));
+  const open = vi.spyOn(parts.node.internals, "openSnapshot").mockReturnValue(new Promise(() => {}));
   const begin = async (nth: number) => ports[nth % 2]?.snapshot({})[Symbol.asyncIterator]().next();
   for (let nth = 0; nth < 4; nth += 1) void begin(nth);
   await turnsUntil(() => open.mock.calls.length === 4);

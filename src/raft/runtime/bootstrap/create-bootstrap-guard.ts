@@ -3,8 +3,8 @@
 import type { RawNode } from "../../core/raw-node.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
-import type { RaftNodeOptions } from "../options.js";
 import type { PeerTransport } from "../ports/transport.js";
+import type { RuntimeOptions } from "../runtime-options.js";
 import type { NodeSettings } from "../settings.js";
 import { BootstrapGuard } from "./bootstrap-guard.js";
 import { FirstContacts } from "./first-contacts.js";
@@ -12,7 +12,7 @@ import { FirstElection } from "./first-election.js";
 
 interface BootstrapContext extends Pick<NodeContext, "clock" | "logger"> {
   readonly options: Pick<
-    RaftNodeOptions,
+    RuntimeOptions,
     "id" | "log" | "formsWithAllVoters" | "fastFirstElection" | "preferredLeader"
   >;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;

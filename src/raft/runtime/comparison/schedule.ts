@@ -3,7 +3,7 @@
 
 import type { Clock } from "../../../util/clock.js";
 import type { LogIndex } from "../../core/types.js";
-import type { StateMachine } from "../ports/state-machine.js";
+import type { HookedMachine } from "../ports/machine-hooks.js";
 import { ScanShare } from "./scan.js";
 
 /** The pause after a scan, as a multiple of its cost: regular scans take 1% of the time of a process. */
@@ -30,7 +30,7 @@ export interface ScanCost {
 
 export interface ScheduleParts {
   readonly clock: Clock;
-  readonly stateMachine: Pick<StateMachine, "appliedIndex" | "changeChecksum">;
+  readonly stateMachine: Pick<HookedMachine, "appliedIndex" | "changeChecksum">;
   readonly intervalMs: number;
   readonly electionTimeoutMs: number;
 }

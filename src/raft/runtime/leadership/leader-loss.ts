@@ -15,8 +15,8 @@ import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
 import { isLeaderMessage } from "../message-kinds.js";
-import type { RaftNodeOptions } from "../options.js";
 import type { PeerLiveness, PeerTransport } from "../ports/transport.js";
+import type { RuntimeOptions } from "../runtime-options.js";
 import type { NodeSettings } from "../settings.js";
 import type { ElectionGrace } from "./election-grace.js";
 
@@ -32,7 +32,7 @@ export interface LeaderLossDetectorParts {
   /** Returns how much longer than usual a leader may be silent. */
   readonly graceMs: (leader: NodeId) => number;
   readonly liveness?: Pick<PeerLiveness, "isAlive"> | undefined;
-  /** See `RaftNodeOptions.preferredLeader`. */
+  /** See `RuntimeOptions.preferredLeader`. */
   readonly preferredLeader?: ((candidates: readonly NodeId[]) => NodeId | undefined) | undefined;
   readonly electionTimeoutMs: number;
   /** How long a leader may serve reads by its lease; 0 without lease reads. */
@@ -40,7 +40,7 @@ export interface LeaderLossDetectorParts {
 }
 
 export function createLeaderLossDetector(
-  { options, settings }: { readonly options: RaftNodeOptions; readonly settings: NodeSettings },
+  { options, settings }: { readonly options: RuntimeOptions; readonly settings: NodeSettings },
   node: RawNode,
   transport: Pick<PeerTransport, "isDown">,
   grace: Pick<ElectionGrace, "ms">,

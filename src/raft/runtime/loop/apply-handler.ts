@@ -9,9 +9,9 @@ import type { Standing } from "../comparison/standing.js";
 import { isMember, type Membership } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
-import type { RaftNodeOptions } from "../options.js";
 import { notMember, removedMeanwhile } from "../requests/request-errors.js";
 import type { Requests } from "../requests/requests.js";
+import type { RuntimeOptions } from "../runtime-options.js";
 import { isBootstrap } from "../snapshots/snapshot-bodies.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
 import type { EventHub } from "../status/events.js";
@@ -22,7 +22,7 @@ export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "me
   readonly standing: Pick<Standing, "restored">;
   readonly events: Pick<EventHub, "emit">;
   readonly isRemoved: boolean;
-  readonly options: Pick<RaftNodeOptions, "id" | "applyGuard">;
+  readonly options: Pick<RuntimeOptions, "id" | "applyGuard">;
   readonly peers: Pick<Peers, "adopt" | "membership" | "reportedRemoved">;
   readonly requests: Pick<
     Requests,

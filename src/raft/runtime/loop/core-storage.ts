@@ -2,7 +2,7 @@
 
 import { StorageError } from "../../core/errors.js";
 import type { Storage } from "../../core/log/storage.js";
-import type { RaftNodeOptions } from "../options.js";
+import type { RuntimeOptions } from "../runtime-options.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
 
 interface SnapshotSource {
@@ -11,7 +11,7 @@ interface SnapshotSource {
 }
 
 export function coreStorage(
-  { log: { storage }, applyGuard }: Pick<RaftNodeOptions, "log" | "applyGuard">,
+  { log: { storage }, applyGuard }: Pick<RuntimeOptions, "log" | "applyGuard">,
   source: SnapshotSource,
 ): Storage {
   return {

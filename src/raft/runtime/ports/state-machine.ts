@@ -1,7 +1,6 @@
 // The port through which the runtime applies commands to the application's state, and copies that state.
 
 import type { LogIndex, Term } from "../../core/types.js";
-import type { SpaceState } from "./log.js";
 import type { SnapshotSink } from "./snapshot-store.js";
 
 /** A committed command, as passed to `StateMachine.apply`. */
@@ -76,12 +75,6 @@ export interface StateMachine {
   readonly usesEvaluateHook?: boolean | undefined;
 
   /**
-   * If true, a leader whose disk is full passes commands to `evaluate` instead of refusing them. That method must then refuse those
-   * that add data: see `AppendPosition.mustNotGrow`. Default: false.
-   */
-  readonly evaluatesWhenFull?: boolean | undefined;
-
-  /**
    * A counter that a long, asynchronous `apply` increments as it works. The call is reported as hanging only if the counter stays
    * the same for `hangTimeoutMs`. If absent, the whole call must end within that time.
    */
@@ -98,11 +91,6 @@ export interface StateMachine {
    * it must not contain the command's data.
    */
   commandName?(data: Uint8Array): string | undefined;
-
-  /** The owner that the state's files named when they were opened. A node refuses the state of another cluster or group. */
-  readonly stateOwner?: StateOwner | undefined;
-  /** Called after that check. A state on disk stores the owner with its next write, but not in its snapshots. */
-  setStateOwner?(owner: StateOwner): void;
 
   /** Pins the current state, so that it can be written as a snapshot. */
   snapshot(): Promise<StateMachineSnapshot>;
@@ -132,22 +120,10 @@ export interface StateMachine {
   contents?(): StateContents | undefined | Promise<StateContents | undefined>;
 
   /**
-   * The sum of 32-bit hashes of the changes that commands have made, from any starting point. Members compare its growth between
-   * scans of a large state, and scan at once if it differs. If absent, a divergence is found by the next regular scan.
-   */
-  readonly changeChecksum?: number | undefined;
-
-  /**
    * Deletes the state and frees its disk space. Called only at startup, when the log begins beyond the state and a snapshot is
    * about to be restored. If this method is absent, the disk needs space for both the old and the new state.
    */
   clear?(): Promise<void>;
-
-  /**
-   * Set it to true if `restore` is done with each chunk when it requests the next, so that all chunks can share one buffer. This
-   * helps with large states, because V8 lets tens of megabytes of used chunks accumulate. Default false.
-   */
-  readonly reuseRestoreBuffer?: boolean | undefined;
 
   /**
    * Versions the commands for rolling upgrades, in which a member that does not understand a command would diverge from the
@@ -163,7 +139,7 @@ export interface StateMachine {
 
   /**
    * Set it to false if no client observes applied commands on this node, for example through a watch. An idle follower can then
-   * learn of commits later; see `RaftNodeOptions.isAwaited`. `RaftNode.start` alone does not use it. Default true.
+   * learn of commits later. `RaftNode.start` alone does not use it. Default true.
    */
   readonly isWatched?: boolean | undefined;
 
@@ -178,9 +154,6 @@ export interface StateMachine {
    * an operator's request and periodically while space is low. Omit it if there is nothing to free.
    */
   compactFile?(): Promise<void>;
-
-  /** Called when disk space becomes short or sufficient again. The state machine may then keep less data that is not replicated. */
-  spaceChanged?(state: SpaceState): void;
 
   /**
    * Called once, when the node starts. Call `listener` if the state becomes unusable outside of `apply`, as when a read finds damage
@@ -203,16 +176,10 @@ export interface AppendPosition {
   /** The size limit of the entry's data. */
   readonly maxBytes: number;
   /**
-   * True if the disk was full when the command was proposed, and it is not `essential`. If it adds data, throw the `RaftNodeError`
-   * `noSpace`.
+   * @internal True if the disk was full when the command was proposed, and it is not `essential`. If it adds data, throw the
+   * `RaftNodeError` `noSpace`. See `MachineHooks.evaluatesWhenFull`.
    */
   readonly mustNotGrow?: boolean | undefined;
-}
-
-/** The group for which a state was written. */
-export interface StateOwner {
-  readonly clusterId: string;
-  readonly groupId: bigint;
 }
 
 /**

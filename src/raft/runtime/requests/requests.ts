@@ -22,7 +22,7 @@ export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex
   readonly checkProposal?: (command: Uint8Array) => void;
   /** See `StateMachine.evaluate`. */
   readonly evaluate?: Evaluate | undefined;
-  /** See `StateMachine.evaluatesWhenFull`. */
+  /** See `MachineHooks.evaluatesWhenFull`. */
   readonly evaluatesWhenFull?: boolean | undefined;
 }
 

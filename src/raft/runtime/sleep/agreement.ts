@@ -5,8 +5,8 @@
 import type { Message } from "../../../gen/eraftpb_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
-import type { RaftNodeOptions } from "../options.js";
 import type { PeerLiveness } from "../ports/transport.js";
+import type { RuntimeOptions } from "../runtime-options.js";
 import { encodeSleepRequest, READY, readAsleep, says } from "../signals.js";
 
 /**
@@ -23,7 +23,7 @@ export interface AgreementParts {
   readonly node: RawNode;
   readonly liveness: Pick<PeerLiveness, "isAlive">;
   readonly randomInt: (min: number, max: number) => number;
-  readonly preferredLeader?: RaftNodeOptions["preferredLeader"];
+  readonly preferredLeader?: RuntimeOptions["preferredLeader"];
 }
 
 interface Round {

@@ -4,10 +4,10 @@
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId, Term } from "../../core/types.js";
 import { BOOTSTRAP_TERM } from "../membership/membership.js";
-import type { RaftNodeOptions } from "../options.js";
 import type { PeerLiveness } from "../ports/transport.js";
+import type { RuntimeOptions } from "../runtime-options.js";
 
-export interface LeaderSearchParts extends Pick<RaftNodeOptions, "fastFirstElection" | "preferredLeader"> {
+export interface LeaderSearchParts extends Pick<RuntimeOptions, "fastFirstElection" | "preferredLeader"> {
   readonly node: RawNode;
   readonly electionTimeoutMs: number;
   readonly liveness: Pick<PeerLiveness, "isAlive">;

@@ -2,8 +2,8 @@
 
 import { InvariantViolation } from "../../core/errors.js";
 import type { LogIndex } from "../../core/types.js";
+import type { HookedMachine } from "../ports/machine-hooks.js";
 import type { SnapshotReader } from "../ports/snapshot-store.js";
-import type { StateMachine } from "../ports/state-machine.js";
 
 const READ_BYTES = 256 * 1024;
 /** The last chunk has at least this size, so that a reader that ignores a trailer works with every size of body. */
@@ -14,7 +14,7 @@ const UNREAD_BODY =
 
 /** @throws InvariantViolation if the machine has not requested the last chunk */
 export async function restoreBody(
-  machine: StateMachine,
+  machine: HookedMachine,
   index: LogIndex,
   body: SnapshotReader,
 ): Promise<void> {

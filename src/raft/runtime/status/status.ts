@@ -75,7 +75,7 @@ export interface NodeStatus {
   readonly vote: NodeId | undefined;
   readonly leaderId: NodeId | undefined;
   readonly leaderAddress: string | undefined;
-  /** Whether the group is asleep. A sleeping group sends nothing until there is activity; see `RaftNodeOptions.liveness`. */
+  /** Whether this idle group of a host is asleep. It then sends nothing until there is activity. */
   readonly asleep: boolean;
   readonly firstIndex: LogIndex;
   readonly lastIndex: LogIndex;

@@ -57,7 +57,7 @@ export class GroupsCatchUp<M extends StateMachine> {
     return this.groups.list().flatMap(({ state, open }) => {
       const node = open?.started.node;
       // A replica that takes no entries cannot catch up, and must not keep clients from the other groups.
-      const canCatchUp = state === "running" && node?.isMember === true && !node.isLogBlocked;
+      const canCatchUp = state === "running" && node?.isMember === true && !node.internals.isLogBlocked;
       return canCatchUp && !this.#caughtUp.has(node) ? node : [];
     });
   }

@@ -5,6 +5,7 @@ import type { ProgressStatus } from "../../../raft/core/status.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
+import type { NodeInternals } from "../../../raft/runtime/node-internals.js";
 import type { PeerLiveness } from "../../../raft/runtime/ports/transport.js";
 import { canTakeOver } from "../../../raft/runtime/requests/transfer.js";
 import type { NodeStatus } from "../../../raft/runtime/status/status.js";
@@ -21,7 +22,8 @@ export interface BalancedNode {
   status(): Pick<NodeStatus, "commit" | "firstIndex" | "transferringTo"> & {
     readonly progress: readonly Pick<ProgressStatus, "id" | "state" | "matched" | "committedIndex">[];
   };
-  acceptsLeadership(id: NodeId): boolean;
+  /** @internal */
+  readonly internals: Pick<NodeInternals, "acceptsLeadership">;
   transferLeadership(to: NodeId, options: CallOptions): Promise<NodeId>;
 }
 
@@ -153,7 +155,7 @@ export function isReady(node: BalancedNode, to: NodeId): boolean {
   const isCaughtUp = target !== undefined && canTakeOver(target, firstIndex) && target.matched >= commit;
   return (
     isCaughtUp &&
-    node.acceptsLeadership(to) &&
+    node.internals.acceptsLeadership(to) &&
     transferringTo === undefined &&
     node.membership.votersOutgoing.length === 0
   );

@@ -57,7 +57,7 @@ export function splitGroup<M extends StateMachine>(
     throw invalid(`group ${parent} cannot be split into group ${id}: choose an unused id`);
   const started = groups.find(parent)?.open?.started;
   if (started === undefined) throw invalid(`group ${parent} is not open on this node`);
-  return started.node.extendApply(async () => {
+  return started.node.internals.extendApply(async () => {
     const members = membersOfChild(started.node.membership);
     if (!members.some((member) => member.id === host.options.id)) return;
     const mustMatch = isFirstApplication(started) || host.splits.isRefused(parent, id);

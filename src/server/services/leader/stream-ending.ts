@@ -40,8 +40,8 @@ export class StreamEnding extends EndListeners implements CallEnding {
     });
   }
 
-  endWhenStuck(node: Pick<RoutedNode, "watchProgress">): void {
-    this.#unwatch = node.watchProgress?.(({ message }) => {
+  endWhenStuck(node: Pick<RoutedNode, "internals">): void {
+    this.#unwatch = node.internals?.watchProgress(({ message }) => {
       this.#whyStuck = message;
       this.end();
     });

@@ -2,6 +2,7 @@
 
 import type { NodeId } from "../../../raft/core/types.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
+import type { NodeInternals } from "../../../raft/runtime/node-internals.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import type { Clock } from "../../../util/clock.js";
 import { memberMetrics } from "../query-peer.js";
@@ -11,7 +12,8 @@ export interface ClientsAddressesOptions {
   readonly node: {
     readonly id: NodeId;
     readonly membership: Membership;
-    readonly unconfirmedAddress?: string | undefined;
+    /** @internal */
+    readonly internals?: Pick<NodeInternals, "unconfirmedAddress">;
   };
   /** Returns this node's client address, given its address in the membership; undefined if they are the same. */
   readonly ownAt: (address: string) => string | undefined;
@@ -42,7 +44,8 @@ export class ClientsAddresses {
    */
   async list(): Promise<ReadonlyMap<string, string>> {
     const { node, clock, ownAt } = this.#options;
-    const { membership, unconfirmedAddress: own } = node;
+    const { membership } = node;
+    const own = node.internals?.unconfirmedAddress;
     if (own !== undefined) return new Map([[membership.addresses.get(node.id) ?? own, ownAt(own) ?? own]]);
     const nowMs = clock.nowMs();
     if (this.#cached?.membership !== membership || nowMs - this.#cached.atMs >= CACHE_MS) {

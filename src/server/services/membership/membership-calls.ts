@@ -18,7 +18,7 @@ import type { NodeId } from "../../../raft/core/types.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
-import type { TargetMember } from "../../../raft/runtime/membership/membership-target.js";
+import type { NodeInternals } from "../../../raft/runtime/node-internals.js";
 import { addressProblem } from "../../../rpc/dialing/address.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../../../rpc/dialing/unary.js";
@@ -45,7 +45,8 @@ export interface ChangedNode {
   promote(id: NodeId, options?: ForceOptions): Promise<Membership>;
   removeNode(id: NodeId, options?: ForceOptions): Promise<Membership>;
   updateAddress(id: NodeId, address: string, options?: ForceOptions): Promise<Membership>;
-  changeMembershipTo(members: readonly TargetMember[], options?: ForceOptions): Promise<Membership>;
+  /** @internal */
+  readonly internals: Pick<NodeInternals, "changeMembershipTo">;
 }
 
 export interface MembershipCallsOptions {
@@ -118,7 +119,7 @@ export function membershipCalls({
         const moving = changedAddresses(node.membership, members);
         requireMembers(members, moving);
         await checkAddresses(moving, options);
-        return node.changeMembershipTo(members, { ...options, handOver: true });
+        return node.internals.changeMembershipTo(members, { ...options, handOver: true });
       }),
     updateAddress: (request, context) =>
       change(context, updateAddress, request, async (options) => {

@@ -2,6 +2,7 @@
 // on demand, and wait for the leader only until this node has caught up after startup.
 
 import { adviceOf, remedy } from "../../../raft/remedies/remedy.js";
+import type { NodeInternals } from "../../../raft/runtime/node-internals.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
 import type { NodeStatus } from "../../../raft/runtime/status/status.js";
 import { messageOf } from "../../../util/thrown.js";
@@ -42,12 +43,8 @@ export interface ReadinessOptions {
   /** Without `readIndex`, catching up is not checked. */
   readonly node: {
     status(): NodeStatus;
-    /** @internal Set if the node may run on a copy of another cluster's folder. */
-    readonly copyWarning?: string | undefined;
     /** @internal */
-    readonly commandRefusal?: string | undefined;
-    /** @internal */
-    probeProgress?(): void;
+    readonly internals?: Pick<NodeInternals, "copyWarning" | "commandRefusal" | "probeProgress">;
   } & Partial<Pick<RaftNode, "readIndex">>;
   /** Rejects within a bounded time if the disk is not writable. */
   readonly probeDisk: () => Promise<void>;
@@ -115,7 +112,7 @@ export class Readiness implements ReadinessReports {
 
   async check(): Promise<ReadinessReport> {
     const { node, probeDisk } = this.options;
-    node.probeProgress?.();
+    node.internals?.probeProgress();
     const hasLeader = node.status().leaderId !== undefined;
     const [disk, hasCaughtUp] = await Promise.all([checkDisk(probeDisk), this.#catchUp.check(hasLeader)]);
     const checks = [...this.#checkStatus(node.status(), hasCaughtUp), disk];
@@ -130,7 +127,7 @@ export class Readiness implements ReadinessReports {
   }
 
   #noLeader(): string {
-    const cause = this.options.node.copyWarning;
+    const cause = this.options.node.internals?.copyWarning;
     return cause === undefined ? "no leader is known" : `no leader is known; ${cause}`;
   }
 
@@ -138,7 +135,7 @@ export class Readiness implements ReadinessReports {
     const { state, impairment, member, waitingFor, commit, applied, applyLagMs = 0, space } = status;
     const { maxApplyLag = DEFAULT_MAX_APPLY_LAG } = this.options;
     // If a sole voter that refuses commands were ready, a rollout would go on to replace every folder of a cluster.
-    const obstacle = waitingFor ?? this.options.node.commandRefusal;
+    const obstacle = waitingFor ?? this.options.node.internals?.commandRefusal;
     const lag = commit - applied;
     const isLate = applyLagMs >= MAX_APPLY_LAG_MS;
     const limit = isLate

@@ -2,7 +2,7 @@
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { KvOwnerSchema, type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
-import type { StateOwner } from "../../../raft/runtime/ports/state-machine.js";
+import type { StateOwner } from "../../../raft/runtime/ports/machine-hooks.js";
 import type { FileUsage } from "../../../raft/storage/lmdb/file-usage.js";
 import { inTransaction } from "../../../raft/storage/state/commit-batch.js";
 import { verifiedBody } from "../../../raft/storage/state/row-checksum.js";

@@ -62,7 +62,7 @@ export class Callers {
   async backUp({ run }: Parts, node: RaftNode): Promise<void> {
     const take = run.random.chance(0.5);
     const { applied } = node;
-    const { snapshot, body } = await node.openSnapshot({ take });
+    const { snapshot, body } = await node.internals.openSnapshot({ take });
     const { index } = snapshotPosition(snapshot);
     const rows = await readRows(body).finally(() => body.close());
     run.require(!take || index >= applied, "a new backup has all that was applied");

@@ -3,11 +3,11 @@
 import type { LogIndex } from "../../../../src/raft/core/types.js";
 import { invalid, RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type { DurableLog } from "../../../../src/raft/runtime/ports/log.js";
+import type { HookedMachine } from "../../../../src/raft/runtime/ports/machine-hooks.js";
 import type {
   AppendPosition,
   Command,
   StateContents,
-  StateMachine,
   StateMachineSnapshot,
 } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { crc32 } from "../../../../src/util/checksum.js";
@@ -23,7 +23,7 @@ const UNUSED_BY_BARE_NODE = ["commandFormats", "isWatched"] as const;
 /** Beyond the default of `hangTimeoutMs`. */
 const LONG_APPLY_SECONDS = 6;
 
-export class AwkwardMachine implements StateMachine {
+export class AwkwardMachine implements HookedMachine {
   readonly state: MachineState;
   readonly inMemory: boolean;
   readonly usesEvaluateHook: boolean;
@@ -239,7 +239,7 @@ export class AwkwardMachine implements StateMachine {
 
   #extend(rows: readonly string[]): void {
     const { run, state, extendedRows } = this;
-    void run.node?.extendApply(async () => {
+    void run.node?.internals.extendApply(async () => {
       state.inFlight.add("extendApply");
       for (const row of rows) extendedRows.add(row);
       await state.changing(() => run.step("extendApply")).finally(() => state.inFlight.delete("extendApply"));

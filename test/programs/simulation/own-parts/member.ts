@@ -4,8 +4,8 @@ import { type LogIndex, maxOf, type NodeId } from "../../../../src/raft/core/typ
 import type { InitialMember } from "../../../../src/raft/runtime/bootstrap/initialize.js";
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
 import { BOOTSTRAP_INDEX } from "../../../../src/raft/runtime/membership/membership.js";
-import type { RaftNodeOptions } from "../../../../src/raft/runtime/options.js";
 import { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
+import type { RuntimeOptions } from "../../../../src/raft/runtime/runtime-options.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import type { Logger } from "../../../../src/util/logger.js";
 import { MachineLiveness } from "../network/process-liveness.js";
@@ -150,7 +150,7 @@ export class Member {
     });
   }
 
-  #settings(run: Run): Omit<RaftNodeOptions, "log" | "stateMachine" | "snapshots" | "transport"> {
+  #settings(run: Run): Omit<RuntimeOptions, "log" | "stateMachine" | "snapshots" | "transport"> {
     const { random, clock } = run;
     const keepEntries = random.int(0, 6);
     const snapshots = this.#stateDisk.kind === "memory" || random.chance(0.3) ? "always" : "onDemand";

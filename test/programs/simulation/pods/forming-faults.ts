@@ -51,7 +51,7 @@ async function powerCut(deployment: Deployment, use: () => Promise<unknown>): Pr
   const byCommit = deployed.toSorted((one, other) => storedCommit(one) - storedCommit(other));
   for (const pod of byCommit.slice(0, Math.floor(deployed.length / 2) + 1)) await deployment.start(pod);
   await world.time.advanceUntil(hasLeader, ELECTION_MS);
-  const waits = deployment.runs.flatMap(({ node }) => node.waitingFor ?? []);
+  const waits = deployment.runs.flatMap(({ node }) => node.internals.waitingFor ?? []);
   judge.require(hasLeader(), "a majority serves after a power cut", waits.join("; "));
   judge.count("power cut");
   deployment.isWriting = true;

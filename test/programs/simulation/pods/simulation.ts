@@ -87,7 +87,7 @@ async function settle(deployment: Deployment): Promise<void> {
   deployment.stopAll();
   for (let seconds = 0; seconds < SETTLE_SECONDS && !areVoters(deployment); seconds += 1) {
     for (const pod of deployed) {
-      const isForeign = pod.run?.node.waitingFor?.includes("move this folder away") === true;
+      const isForeign = pod.run?.node.internals.waitingFor?.includes("move this folder away") === true;
       if (isForeign || judge.removed.has(pod.folder.id)) pod.mount();
       await deployment.start(pod, deployed);
     }
@@ -96,7 +96,7 @@ async function settle(deployment: Deployment): Promise<void> {
   }
   const ending = areVoters(deployment) ? "settled" : excuseOf(deployment);
   const waits = deployment.runs.map(
-    ({ pod, node }) => `${pod.address}: ${node.waitingFor ?? node.status().role}`,
+    ({ pod, node }) => `${pod.address}: ${node.internals.waitingFor ?? node.status().role}`,
   );
   judge.require(ending !== undefined, "with a majority, all pods end as voters", waits.join("; "));
   judge.count(ending ?? "stuck");

@@ -167,7 +167,7 @@ test("repeating initialize() succeeds even if the address is no longer valid", a
 test("a node that waits for a group rejects snapshot calls", async () => {
   const group = await waiting(1n);
   const { node } = group.at(1n);
-  for (const call of [node.takeSnapshot(), node.openSnapshot()])
+  for (const call of [node.takeSnapshot(), node.internals.openSnapshot()])
     expect(await errorOf(call)).toMatchObject({ code: "readDropped", mayBeApplied: false });
   await group.stop();
 });

@@ -6,6 +6,7 @@ import { expect, test } from "vitest";
 import { ConfChangeType, ConfChangeV2Schema } from "../../../../src/gen/eraftpb_pb.js";
 import type { CallOptions } from "../../../../src/raft/runtime/calls/calls.js";
 import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
+import type { NodeInternals } from "../../../../src/raft/runtime/node-internals.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { SILENT_LEARNER_TIMEOUTS } from "../../../../src/raft/runtime/sleep/agreement.js";
 import type { CallEnding } from "../../../../src/util/call-ending.js";
@@ -84,12 +85,13 @@ interface Kind {
   begin(node: RaftNode, options: CallOptions, attempt: number, scene: Scene): Promise<unknown>;
 }
 
-type Asynchronous<K extends keyof RaftNode> = RaftNode[K] extends (...args: never[]) => Promise<unknown>
+type Methods = RaftNode & NodeInternals;
+type Asynchronous<K extends keyof Methods> = Methods[K] extends (...args: never[]) => Promise<unknown>
   ? K
   : never;
 /** The methods that take `CallOptions`. The excluded ones do not wait, or they stop the node. */
 type CallName = Exclude<
-  { [K in keyof RaftNode]: Asynchronous<K> }[keyof RaftNode],
+  { [K in keyof Methods]: Asynchronous<K> }[keyof Methods],
   "extendApply" | "handOver" | "requestSnapshot" | "stop" | "close" | typeof Symbol.asyncDispose
 >;
 
@@ -109,7 +111,7 @@ const KINDS: Readonly<Record<CallName, Kind>> = {
   confirmMajority: {
     at: "leader",
     obstacle: noNetwork,
-    begin: (node, options) => node.confirmMajority(options),
+    begin: (node, options) => node.internals.confirmMajority(options),
   },
   initialize: {
     at: "blank",
@@ -122,7 +124,7 @@ const KINDS: Readonly<Record<CallName, Kind>> = {
   }),
   changeMembershipTo: change((node, options, attempt) => {
     const members = VOTERS.map((id) => ({ id, address: `${attempt}:1${id}` }));
-    return node.changeMembershipTo(members, options);
+    return node.internals.changeMembershipTo(members, options);
   }),
   addLearner: change((node, options, attempt) =>
     node.addLearner(newNodeAt(attempt), addressOf(newNodeAt(attempt)), options),
@@ -142,7 +144,7 @@ const KINDS: Readonly<Record<CallName, Kind>> = {
     at: "leader",
     obstacle: noState,
     begin: async (node, options) => {
-      const { body } = await node.openSnapshot({ ...options, take: true });
+      const { body } = await node.internals.openSnapshot({ ...options, take: true });
       await body.close();
     },
   },

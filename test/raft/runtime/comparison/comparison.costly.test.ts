@@ -152,7 +152,11 @@ test("a follower that differs reports the range, serves nothing from its state, 
   expect(quarantined(group)).toEqual([follower]);
   expect(events).toMatchObject([{ agreedIndex: 3n, index: 4n }]);
   expect(node.impairment?.kind).toBe("diverged");
-  for (const call of [node.readIndex(), node.readIndex({ maxStalenessMs: 1e6 }), node.openSnapshot()])
+  for (const call of [
+    node.readIndex(),
+    node.readIndex({ maxStalenessMs: 1e6 }),
+    node.internals.openSnapshot(),
+  ])
     expect((await errorOf(call)).code).toBe("readDropped");
   expect(group.at(follower).machine.commands).toEqual([`first damaged on ${follower}`, "next"]);
 });

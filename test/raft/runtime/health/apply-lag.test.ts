@@ -17,7 +17,7 @@ async function write(group: Group, leader: Station): Promise<void> {
 
 const DEPARTURES = Object.entries<(group: Group, leader: Station) => unknown>({
   "transfers leadership": (group, { node }) => resultOf(group, node.transferLeadership()),
-  "hands over before a stop": (group, { node }) => resultOf(group, node.handOver()),
+  "hands over before a stop": (group, { node }) => resultOf(group, node.internals.handOver()),
   crashes: (group, { id }) => group.crash(id),
 });
 
@@ -69,8 +69,8 @@ describe.each(["follower", "other"] as const)("while the %s lags", (which) => {
     const { node, id } = lagging;
     const seen = () => [
       node.status().applyLagMs,
-      leader.node.acceptsLeadership(id),
-      leader.node.hasFreeSpace(id),
+      leader.node.internals.acceptsLeadership(id),
+      leader.node.internals.hasFreeSpace(id),
     ];
     expect(seen()).toEqual([expect.any(Number), false, true]);
     release();
@@ -108,7 +108,7 @@ test("a follower also lags behind a write that its group has served asleep", asy
   await write(group, leader);
   await group.clock.advance(2 * ELECTION_MS);
   expect(follower.node.status().applyLagMs).toBeDefined();
-  expect(leader.node.acceptsLeadership(follower.id)).toBe(false);
+  expect(leader.node.internals.acceptsLeadership(follower.id)).toBe(false);
   release();
   await group.stop();
 });

@@ -96,7 +96,7 @@ test.each([
 
 test("a node declines leadership while its disk lags, and accepts it after a fast write", async () => {
   const { group, leader, stations, repair } = await start([0, 700, 0]);
-  const accepts = (): boolean[] => stations.slice(1).map(({ id }) => leader.node.hasFreeSpace(id));
+  const accepts = (): boolean[] => stations.slice(1).map(({ id }) => leader.node.internals.hasFreeSpace(id));
   await group.propose(leader.id, "slow");
   await group.clock.advance(3 * ELECTION_MS);
   expect(accepts()).toEqual([false, true]);

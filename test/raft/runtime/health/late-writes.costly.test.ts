@@ -62,7 +62,7 @@ test.each([
     await group.clock.advance(MINUTE_MS);
     await writeFor(15_000, options);
     expect([leader.node.isLeader, elections()]).toEqual([false, 1]);
-    expect(group.stations.filter(({ node }) => node.wasSlowLeader)).toEqual([leader]);
+    expect(group.stations.filter(({ node }) => node.internals.wasSlowLeader)).toEqual([leader]);
     expect(await writeFor(10_000, options)).toBe(0);
   },
 );

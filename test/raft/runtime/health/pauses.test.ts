@@ -34,10 +34,10 @@ const FAULTS = {
   "an unconfirmed read": {
     begin: ({ group, follower }) => {
       group.network.filter = ({ from }) => from !== follower.id;
-      follower.node.probeProgress();
+      follower.node.internals.probeProgress();
       return () => group.network.heal();
     },
-    isFound: ({ follower }) => follower.node.stuck !== undefined,
+    isFound: ({ follower }) => follower.node.internals.stuck !== undefined,
   },
 } satisfies Record<string, Fault>;
 

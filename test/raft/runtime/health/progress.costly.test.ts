@@ -23,10 +23,11 @@ async function probeFor(
   const found = new Set<string>();
   for (let tick = 0; tick < durationMs / TICK_MS; tick += 1) {
     onTick(tick);
-    for (const { node } of group.stations) node.probeProgress();
+    for (const { node } of group.stations) node.internals.probeProgress();
     await group.clock.advance(TICK_MS);
     for (const { id, node } of group.stations)
-      if (node.stuck !== undefined && node.leaderId !== undefined) found.add(`${id} ${node.stuck.cause}`);
+      if (node.internals.stuck !== undefined && node.leaderId !== undefined)
+        found.add(`${id} ${node.internals.stuck.cause}`);
   }
   return [...found];
 }
@@ -41,7 +42,7 @@ function mute(group: Group, { id }: Station): Cancel {
 }
 
 async function failedChecks({ node }: Station): Promise<string[]> {
-  const observed = { status: () => node.status(), probeProgress: () => node.probeProgress() };
+  const observed = { status: () => node.status(), internals: node.internals };
   const { checks } = await new Readiness({ node: observed, probeDisk: async () => {} }).check();
   return checks.filter(({ ok }) => !ok).map(({ name }) => name);
 }
@@ -151,7 +152,7 @@ test.each<{ fault: string; cause: string; says: string; begin: (scene: Scene) =>
     expect(follower.node.status().stuck?.message).toContain(says);
     release();
     await group.clock.advance(2 * ELECTION_MS);
-    expect(follower.node.stuck).toBeUndefined();
+    expect(follower.node.internals.stuck).toBeUndefined();
     await group.stop();
   },
 );
@@ -161,7 +162,7 @@ test("a follower whose disk has hung for two election timeouts is stuck at its f
   const release = holdDisk(follower);
   await group.propose(leader.id, "x");
   await group.clock.advance(2.5 * ELECTION_MS);
-  expect(follower.node.stuck).toBeUndefined();
+  expect(follower.node.internals.stuck).toBeUndefined();
   expect(await probeFor(group, 2 * TICK_MS)).toEqual([`${follower.id} notApplying`]);
   release();
   await group.stop();
@@ -181,10 +182,10 @@ test("a node is unready five seconds after a probe whose read was never confirme
 test("streams learn without any probe that their node is stuck, unless it knows no leader", async () => {
   const { group, follower } = await settledGroup();
   const causes: string[] = [];
-  follower.node.watchProgress(({ cause }) => causes.push(cause));
+  follower.node.internals.watchProgress(({ cause }) => causes.push(cause));
   group.network.isolate(follower.id);
   await group.clock.advance(4 * ELECTION_MS);
-  expect([follower.node.stuck?.cause, causes]).toEqual(["unconfirmed", []]);
+  expect([follower.node.internals.stuck?.cause, causes]).toEqual(["unconfirmed", []]);
   group.network.heal();
   mute(group, follower);
   await group.clock.advance(ELECTION_MS);
@@ -195,7 +196,7 @@ test("streams learn without any probe that their node is stuck, unless it knows 
 test("streams stay on a follower that hears its leader again a round trip before a confirmation", async () => {
   const { group, follower } = await settledGroup();
   const causes: string[] = [];
-  follower.node.watchProgress(({ cause }) => causes.push(cause));
+  follower.node.internals.watchProgress(({ cause }) => causes.push(cause));
   group.network.latencyMs = () => TICK_MS;
   for (let outage = 0; outage < 4; outage += 1) {
     group.network.isolate(follower.id);
@@ -217,7 +218,7 @@ test.each([
   const group = await Group.led(ids);
   await group.clock.advance(3 * TICK_MS);
   const causes: string[] = [];
-  for (const { node } of group.stations) node.watchProgress(({ cause }) => causes.push(cause));
+  for (const { node } of group.stations) node.internals.watchProgress(({ cause }) => causes.push(cause));
   const releases = group.stations.map((station) => hold(station));
   for (const station of group.stations) write(station);
   expect(await probeFor(group, 7 * ELECTION_MS)).toContain("1 impaired");
@@ -236,7 +237,7 @@ test("probes share one round per election timeout, and do not count as reads", a
 
 test("streams add no round to those that their views cause", async () => {
   const { group, follower } = await settledGroup();
-  follower.node.watchProgress(ignore);
+  follower.node.internals.watchProgress(ignore);
   for (let read = 0; read < 3; read += 1) {
     await group.settled(follower.node.readIndex());
     await group.clock.advance(VIEW_PROGRESS_MS);
@@ -248,7 +249,7 @@ test("streams add no round to those that their views cause", async () => {
 test("a group falls asleep and stays silent despite probes and streams", async () => {
   const { group } = await settledGroup({ liveness: new TestLiveness() });
   const sent = (): number[] => group.stations.map(({ node }) => node.metrics.counters.messagesSent);
-  for (const { node } of group.stations) node.watchProgress(ignore);
+  for (const { node } of group.stations) node.internals.watchProgress(ignore);
   await probeFor(group, 2 * ELECTION_MS);
   const before = sent();
   await probeFor(group, 6 * ELECTION_MS);
@@ -259,7 +260,7 @@ test("a group falls asleep and stays silent despite probes and streams", async (
 test("a stream on a sleeping replica learns that its disk hangs", async () => {
   const { group, leader, follower } = await settledGroup({ liveness: new TestLiveness() });
   const causes: string[] = [];
-  follower.node.watchProgress(({ cause }) => causes.push(cause));
+  follower.node.internals.watchProgress(({ cause }) => causes.push(cause));
   await group.clock.advance(2 * ELECTION_MS);
   const release = holdDisk(follower);
   await group.propose(leader.id, "x");
@@ -276,7 +277,7 @@ test("a distant follower always counts as following, and one that only asks for 
   await group.clock.advance(2 * ELECTION_MS);
   const seen = new Set<string>();
   await probeFor(group, 3 * ELECTION_MS, () =>
-    seen.add([follower.id, other.id].filter((id) => leader.node.isFollowing(id)).join()),
+    seen.add([follower.id, other.id].filter((id) => leader.node.internals.isFollowing(id)).join()),
   );
   expect([...seen]).toEqual([`${follower.id}`]);
   group.network.latencyMs = () => 0;
@@ -294,12 +295,12 @@ test("a replica that cannot send stays stuck and ends its streams while its lead
   ofOthers.lose(muted.id);
   for (const { id } of [leader, other]) ofMuted.lose(id);
   const causes = new Set<string>();
-  muted.node.watchProgress(({ cause }) => causes.add(cause));
+  muted.node.internals.watchProgress(({ cause }) => causes.add(cause));
   const verdicts = new Set<string | undefined>();
   await probeFor(group, 8 * ELECTION_MS, (tick) => {
     if (tick % 18 === 0) write(leader);
     muted.node.readIndex().catch(ignore);
-    if (tick * TICK_MS >= 3 * ELECTION_MS) verdicts.add(muted.node.stuck?.cause);
+    if (tick * TICK_MS >= 3 * ELECTION_MS) verdicts.add(muted.node.internals.stuck?.cause);
   });
   expect([...causes]).toEqual(["unconfirmed"]);
   expect([...verdicts]).toEqual(["unconfirmed"]);

@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { KvService } from "../../../../src/gen/service_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
-import type { RaftNodeOptions } from "../../../../src/raft/runtime/options.js";
+import type { RuntimeOptions } from "../../../../src/raft/runtime/runtime-options.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import {
@@ -18,7 +18,7 @@ import {
 } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
 
-type Options = TestOptions & Pick<RaftNodeOptions, "fastFailover" | "preferredLeader">;
+type Options = TestOptions & Pick<RuntimeOptions, "fastFailover" | "preferredLeader">;
 
 interface Scene {
   readonly group: Group;
@@ -251,7 +251,7 @@ test.each([
   for (const id of down) group.crash(id);
   await group.clock.advance(2 * TICK_MS);
   const startedMs = group.clock.nowMs();
-  const handingOver = group.node(1n).handOver();
+  const handingOver = group.node(1n).internals.handOver();
   for (const id of down) await notice(id, 1n);
   await group.settled(handingOver);
   expect([group.node(1n).leaderId, group.at(1n).warnings]).toEqual([leader, []]);

@@ -117,7 +117,7 @@ test.each<[string, readonly TargetMember[], RegExp]>([
 ])("a target membership with %s is refused", async (_, target, refusal) => {
   expect(refusalOf(() => stepsTo(target, MEMBERSHIP, false))).toMatch(refusal);
   const group = await Group.led([1n]);
-  const { code, message } = await errorOf(group.node(1n).changeMembershipTo(target));
+  const { code, message } = await errorOf(group.node(1n).internals.changeMembershipTo(target));
   expect(`${code}: ${message}`).toMatch(refusal);
   await group.stop();
 });

@@ -287,7 +287,10 @@ test("members learn of every change, and removed nodes are notified and refused"
         const target = new Map([...places].map(([id, member]) => [unused(id), member]));
         const leader = await group.elect();
         const before = group.membersOf(leader).map(({ id }) => id);
-        const change = leader.node.changeMembershipTo(targetOf(target), { force: true, deadlineMs: 60_000 });
+        const change = leader.node.internals.changeMembershipTo(targetOf(target), {
+          force: true,
+          deadlineMs: 60_000,
+        });
         await group.settled(change);
         expect(listOf(await change)).toEqual(listOf(target));
         await group.clock.advance(3 * ELECTION_MS);
@@ -349,7 +352,7 @@ test.each(INHERITED)(
       let target: Members = new Map();
       const { group, outcome } = await callNextLeader(inherited, (node, members) => {
         target = after(requested, members) ?? members;
-        return node.changeMembershipTo(targetOf(target), { force: true, deadlineMs: 60_000 });
+        return node.internals.changeMembershipTo(targetOf(target), { force: true, deadlineMs: 60_000 });
       });
       expect(outcome).toEqual(listOf(target));
       expect(listOf((await group.elect()).node.membership)).toEqual(listOf(target));

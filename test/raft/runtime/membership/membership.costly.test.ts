@@ -95,7 +95,7 @@ const CHANGES: Readonly<Record<string, (node: RaftNode, options: MembershipOptio
     changeMembership: (node, options) =>
       node.changeMembership([{ type: "addLearner", id: 4n, address: addressOf(4n) }], options),
     changeMembershipTo: (node, options) =>
-      node.changeMembershipTo(
+      node.internals.changeMembershipTo(
         [...IDS.map((id) => ({ id })), { id: 4n, address: "d:1", learner: true }],
         options,
       ),
@@ -310,7 +310,7 @@ test("node IDs can be numbers", async () => {
   expect((await resultOf(group, node.updateAddress(4, "d:1"))).addresses.get(4n)).toBe("d:1");
   expect((await resultOf(group, node.removeNode(4))).voters).toEqual([1n, 2n, 3n]);
   const target = [1, 2, 3].map((id) => ({ id }));
-  expect((await resultOf(group, node.changeMembershipTo(target))).voters).toEqual([1n, 2n, 3n]);
+  expect((await resultOf(group, node.internals.changeMembershipTo(target))).voters).toEqual([1n, 2n, 3n]);
   const { id } = follower;
   expect(await resultOf(group, node.transferLeadership(Number(id)))).toBe(id);
   await group.stop();

@@ -22,7 +22,7 @@ const REPEATED = Object.entries<(node: RaftNode) => Promise<unknown>>({
   addLearner: (node) => node.addLearner(4n, addressOf(4n).toUpperCase()),
   promote: (node) => node.promote(2n),
   changeMembershipTo: (node) =>
-    node.changeMembershipTo([...VOTERS.map((id) => ({ id })), { id: 4n, learner: true }]),
+    node.internals.changeMembershipTo([...VOTERS.map((id) => ({ id })), { id: 4n, learner: true }]),
 });
 
 test.each(REPEATED)("a no-op %s succeeds only on the leader", async (_, request) => {
@@ -125,7 +125,7 @@ test.each([
 ])("a change that needs a member that $member ends with $code", async ({ silentMs, isLost, code }) => {
   const liveness = new TestLiveness();
   const { group, leader, follower, other } = await settledGroup({ liveness });
-  leader.node.wake();
+  leader.node.internals.wake();
   await group.clock.settle();
   group.clock.jump(silentMs);
   if (isLost) liveness.lose(other.id);
@@ -197,7 +197,10 @@ test.each([
 test.each<[string, (node: RaftNode, options: MembershipOptions) => Promise<unknown>]>([
   ["removeNode", (node, options) => node.removeNode(2n, options)],
   ["changeMembership", (node, options) => node.changeMembership([{ type: "demote", id: 2n }], options)],
-  ["changeMembershipTo", (node, options) => node.changeMembershipTo([{ id: 1n }, { id: 3n }], options)],
+  [
+    "changeMembershipTo",
+    (node, options) => node.internals.changeMembershipTo([{ id: 1n }, { id: 3n }], options),
+  ],
 ])("%s needs force to leave too few responsive voters", async (_, request) => {
   const { group, leader } = await settledGroup();
   group.network.isolate(3n);

@@ -132,7 +132,7 @@ test("a follower serves the latest write while its leader's disk hangs", async (
 test("a follower's reads do not confirm a majority for its leader", async () => {
   const { group, leader, follower } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgHeartbeatResponse;
-  const failure = errorOf(leader.node.confirmMajority({ deadlineMs: 3 * TICK_MS }));
+  const failure = errorOf(leader.node.internals.confirmMajority({ deadlineMs: 3 * TICK_MS }));
   await group.clock.settle();
   await read(group, follower);
   expect((await resultOf(group, failure)).code).toBe("noLeader");

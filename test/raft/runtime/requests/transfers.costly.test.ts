@@ -202,11 +202,11 @@ test("a stopping leader waits for the given target if there is no other", async 
 test("a node that has handed over is not a transfer target until it leads again", async () => {
   const { group, leader, follower: near, other: far } = await settledGroup();
   for (const { node } of [near, leader]) {
-    await group.settled(node.handOver());
+    await group.settled(node.internals.handOver());
     await group.clock.advance(2 * TICK_MS);
   }
   expect(group.leader()).toBe(far);
-  const eligible = () => [near.id, leader.id].filter((id) => far.node.hasFreeSpace(id));
+  const eligible = () => [near.id, leader.id].filter((id) => far.node.internals.hasFreeSpace(id));
   expect(eligible(), "eligible targets").toEqual([]);
   for (const [from, to] of [
     [far, leader],
@@ -366,7 +366,10 @@ test("a leader stays if the only old voter that would stay is down", async () =>
   group.crash(other.id);
   await group.clock.advance(2 * ELECTION_MS);
   const members = [other.id, 4n, 5n].map((id) => ({ id, address: addressOf(id) }));
-  const refusal = await refusalOf(group, leader.node.changeMembershipTo(members, { handOver: true }));
+  const refusal = await refusalOf(
+    group,
+    leader.node.internals.changeMembershipTo(members, { handOver: true }),
+  );
   expect(refusal).toMatchObject({ code: "proposalDropped", outcome: "notApplied" });
   expect(follower.node.membership.voters).toEqual(IDS);
   await group.stop();

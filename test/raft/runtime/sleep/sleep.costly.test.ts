@@ -157,7 +157,7 @@ test("a sleeping leader with a full disk transfers leadership only after a call"
 
 test("the last named successor takes over from a leader that is lost while awake", async () => {
   const { group, liveness, leader } = await sleepingGroup();
-  leader.node.wake();
+  leader.node.internals.wake();
   await group.clock.settle();
   expect(group.stations.some(isAsleep)).toBe(false);
   group.crash(leader.id);
@@ -207,7 +207,7 @@ test("a leader steps down if its followers fail after a write while their proces
   for (const { node } of followers) node.fail(new Error("it cannot apply the write"));
   await group.clock.advance(3 * ELECTION_MS);
   expect(leader.node.isLeader).toBe(false);
-  expect(followers.map(({ node }) => node.isIdle)).toEqual([false, false]);
+  expect(followers.map(({ node }) => node.internals.isIdle)).toEqual([false, false]);
   await group.stop();
 });
 
@@ -271,7 +271,7 @@ test("a group falls asleep under the same leader despite lost sleep messages", a
     context.length > 1;
   let left = 12;
   group.network.filter = (message) => !isAboutSleep(message) || left-- % 2 === 0 || left < 0;
-  leader?.node.wake();
+  leader?.node.internals.wake();
   await group.clock.advance(10 * ELECTION_MS);
   expect(left).toBeLessThan(0);
   expect(group.stations.every(isAsleep)).toBe(true);
@@ -282,7 +282,7 @@ test("a group falls asleep under the same leader despite lost sleep messages", a
 test("a follower that wakes alone wakes its leader without causing an election", async () => {
   const { group, leader, follower } = await sleepingGroup();
   const { term } = leader.node.status();
-  leader.node.markInUse();
+  leader.node.internals.markInUse();
   await follower.node.leaderKnown();
   await group.clock.settle();
   expect(isAsleep(follower), "the follower sleeps").toBe(false);
@@ -403,11 +403,11 @@ test("a response from an earlier sleep round does not put the leader to sleep", 
       late.push(message);
     return true;
   };
-  leader.node.wake();
+  leader.node.internals.wake();
   await group.clock.advance(QUIET_MS);
   const [response] = late;
   if (response === undefined) throw new Error("the follower never acknowledged a sleep request");
-  leader.node.wake();
+  leader.node.internals.wake();
   await group.clock.settle();
   // Drop the message silently, because the network would report a known loss to the leader.
   const inbox = group.network.inboxOf(follower.id);

@@ -97,7 +97,7 @@ test("a follower repeats a lost wake-up signal, and no election follows", async 
   await group.clock.settle();
   expect(sent.map(({ to }) => to).sort()).toEqual([1n, 2n, 3n, 4n].filter((id) => id !== follower.id));
   group.network.heal();
-  leader.node.markInUse();
+  leader.node.internals.markInUse();
   await group.clock.advance(ELECTION_MS / 2 - TICK_MS);
   expect(leader.node.isAsleep).toBe(true);
   await group.clock.advance(TICK_MS);
@@ -126,7 +126,7 @@ test("wake-up signals go neither to members woken by the leader nor to lost ones
   expect(sent.filter(({ from, to }) => from !== leader.id && to !== leader.id)).toEqual([]);
 
   liveness.lose(learner.id);
-  leader.node.markInUse();
+  leader.node.internals.markInUse();
   const before = follower.events.length;
   await follower.node.leaderKnown();
   await group.clock.settle();

@@ -40,7 +40,7 @@ test.each([0, 300, 600, 900])(
       if (isVoteRequest(message)) requestedMs ??= group.clock.nowMs();
       return true;
     };
-    leader.node.wake();
+    leader.node.internals.wake();
     await group.clock.settle();
     await untilAsleep(group);
     await group.clock.advance(lostAfterMs);
@@ -80,7 +80,7 @@ test("the successor rotates, so that a lost process's groups are spread out", as
     await group.add(5n);
     await group.settled(leader.node.addLearner(5n, addressOf(5n)));
     for (let times = 0; times <= sleeps; times += 1) {
-      leader.node.wake();
+      leader.node.internals.wake();
       await group.clock.settle();
       await untilAsleep(group);
     }
@@ -97,7 +97,7 @@ test("a successor that was named in an earlier term waits like any other followe
   const { group, leader, lose } = await ledGroup([1n, 2n, 3n]);
   await untilAsleep(group);
   // A group that is in use does not fall asleep before the next tick.
-  for (const { node } of group.stations) node.markInUse();
+  for (const { node } of group.stations) node.internals.markInUse();
   await group.settled(leader.node.transferLeadership());
   const next = await group.elect();
   let isRequested = false;
@@ -148,11 +148,11 @@ test.each([
     await group.propose(leader.id, "x");
     await group.clock.advance(2 * QUIET_MS);
     await untilAsleep(group);
-    expect(leader.node.acceptsLeadership(2n)).toBe(accepts);
+    expect(leader.node.internals.acceptsLeadership(2n)).toBe(accepts);
     liveness.revive(3n);
     await group.clock.advance(TICK_MS);
     await untilAsleep(group);
-    expect(leader.node.acceptsLeadership(2n)).toBe(true);
+    expect(leader.node.internals.acceptsLeadership(2n)).toBe(true);
     await group.stop();
   },
 );

@@ -52,12 +52,12 @@ test("a returning member catches up in its turn, without a call", async () => {
 
 test.each(["before", "after"])("a group that is called %s its leader is lost does not wait", async (when) => {
   const { group, leader, follower, lose } = await waitingGroup();
-  if (when === "before") follower.node.markInUse();
+  if (when === "before") follower.node.internals.markInUse();
   lose(leader.id);
   await group.clock.settle();
   if (when === "after") {
     expect(group.leader()).toBeUndefined();
-    follower.node.markInUse();
+    follower.node.internals.markInUse();
     await group.clock.settle();
   }
   expect(group.leader()).toBeDefined();
@@ -142,7 +142,7 @@ test.each(["a quorum", "a member"])(
     const { group, leader, follower, other, giveTurns, lose, sleeps } = await waitingGroup();
     if (lacking === "a quorum") for (const { id } of [follower, other]) lose(id);
     else group.crash(follower.id);
-    leader.node.wake();
+    leader.node.internals.wake();
     await group.clock.advance(LONG_MS);
     expect(sleeps()).toBe(true);
     await giveTurns();

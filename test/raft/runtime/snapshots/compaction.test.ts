@@ -197,7 +197,7 @@ test("openSnapshot() returns the newest snapshot, or takes a new one", async () 
   const group = await Group.led([1n]);
   const { node } = group.at(1n);
   const openedAt = async (options = {}) => {
-    const opened = node.openSnapshot(options);
+    const opened = node.internals.openSnapshot(options);
     await group.settled(opened);
     const { snapshot, body } = await opened;
     await body.close();

@@ -72,18 +72,18 @@ function outdate({ snapshots }: Pick<Station, "snapshots">, count: number): void
 test("a snapshot removed before it is opened is recreated a limited number of times", async () => {
   const { group, run, node, snapshots } = await writtenTo();
   outdate({ snapshots }, 1);
-  const { snapshot, body } = await run(node.openSnapshot({ take: true }));
+  const { snapshot, body } = await run(node.internals.openSnapshot({ take: true }));
   expect([snapshot, body.sizeBytes > 0]).toEqual([snapshots.latest(), true]);
   await body.close();
   outdate({ snapshots }, 100);
-  expect((await errorOf(run(node.openSnapshot({ take: true })))).code).toBe("readDropped");
+  expect((await errorOf(run(node.internals.openSnapshot({ take: true })))).code).toBe("readDropped");
   await group.stop();
 });
 
 test("openSnapshot() rejects with the error of a snapshot that cannot be opened", async () => {
   const { group, run, node, snapshots } = await writtenTo();
   snapshots.openRead = () => Promise.reject(new Error("too many open files"));
-  await expect(run(node.openSnapshot())).rejects.toThrow("too many open files");
+  await expect(run(node.internals.openSnapshot())).rejects.toThrow("too many open files");
   expect(node.metrics.counters.snapshotsCreated).toBe(1);
   await group.stop();
 });
@@ -195,7 +195,7 @@ test("a snapshot replaced while it is opened is not recreated: the newer one ope
     await node.takeSnapshot();
     throw new Error("it was replaced");
   });
-  const { snapshot, body } = await run(node.openSnapshot());
+  const { snapshot, body } = await run(node.internals.openSnapshot());
   await body.close();
   expect([snapshot.metadata?.index, node.metrics.counters.snapshotsCreated]).toEqual([node.applied, 2]);
   await group.stop();

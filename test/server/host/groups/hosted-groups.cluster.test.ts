@@ -282,7 +282,7 @@ test("close and remove transfer leadership first, and close drains calls", async
   const watch = async (id: bigint) => {
     const { started } = await groups.open(id, begin());
     const { node, calls } = started;
-    vi.spyOn(node, "handOver").mockImplementation(async () => void done.push(`${id} handed over`));
+    vi.spyOn(node.internals, "handOver").mockImplementation(async () => void done.push(`${id} handed over`));
     vi.spyOn(calls, "drain").mockImplementation(
       async (graceMs) => void done.push(`${id} drained ${graceMs}`),
     );

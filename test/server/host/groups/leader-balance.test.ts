@@ -100,9 +100,7 @@ class LedGroup implements BalancedGroup {
     return { commit: 5n, firstIndex: 3n, transferringTo, progress };
   }
 
-  acceptsLeadership(): boolean {
-    return this.obstacle !== "full";
-  }
+  readonly internals = { acceptsLeadership: () => this.obstacle !== "full" };
 
   async transferLeadership(to: bigint): Promise<bigint> {
     this.attempts += 1;

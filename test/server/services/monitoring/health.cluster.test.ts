@@ -242,7 +242,7 @@ describe("a host", () => {
     ]);
     expect(await nextStatus(watch)).toBe(NOT_SERVING);
     expect(await first.client.check({})).toMatchObject({ status: NOT_SERVING });
-    await expect.poll(() => leaving.node.handOver().then(() => staying.node.isLeader)).toBe(true);
+    await expect.poll(() => leaving.node.internals.handOver().then(() => staying.node.isLeader)).toBe(true);
     await expect.poll(() => staying.node.removeNode(first.host.id)).toBeDefined();
     await expect.poll(() => first.client.check({})).toMatchObject({ status: SERVING });
     expect(await firstOf(first.client.watch({}))).toMatchObject([{ status: NOT_SERVING }]);
