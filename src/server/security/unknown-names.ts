@@ -1,5 +1,6 @@
 // Finds names in the security options that a node would ignore.
 
+import type { DescService } from "@bufbuild/protobuf";
 import type { Logger } from "../../util/logger.js";
 import { closestWord } from "../../util/suggestion.js";
 import { BUILT_IN_SERVICES, type ServiceRoles } from "../services/access/access-policy.js";
@@ -15,9 +16,11 @@ const LIMITING_NAMES: readonly unknown[] = ["caFile", "peerNames"] satisfies (ke
 
 /**
  * Other unknown names cause only a warning, because a program may pass an object that also has settings of its own.
- * @throws AccessConfigInvalid if a limiting option is missing because it is misspelt
+ * @throws AccessConfigInvalid if a limiting option is missing because it is misspelt or misplaced
  */
 export function checkTlsOptionNames(tls: TlsOptions | undefined, logger: Logger): void {
+  if (tls?.peerNames === undefined && Reflect.get(Object(tls?.peer), "peerNames") !== undefined)
+    throw new AccessConfigInvalid("tls.peer.peerNames is not an option: move it to tls.peerNames");
   const problems = [
     ...unknownIn("tls", tls, TLS_OPTION_NAMES),
     ...unknownIn("tls.peer", tls?.peer, PEER_OPTION_NAMES),
@@ -37,7 +40,7 @@ function unknownIn(path: string, options: object | undefined, names: readonly st
     });
 }
 
-/** Any other name may be one of the application's services, which require `admin` if their name is misspelt. */
+/** It only warns, because the name may be that of one of the application's services, which are not known yet. */
 export function warnOfMisspeltServices(serviceRoles: ServiceRoles | undefined, logger: Logger): void {
   for (const name of Object.keys(serviceRoles ?? {})) {
     const meant =
@@ -48,4 +51,37 @@ export function warnOfMisspeltServices(serviceRoles: ServiceRoles | undefined, l
       `access.serviceRoles has ${name}, which is no built-in service: did you mean ${meant}?`,
     );
   }
+}
+
+/**
+ * A misnamed service would keep its default roles. Other unknown names are accepted, because a program may share its settings with
+ * nodes or groups that serve other services.
+ * @throws AccessConfigInvalid if a name in `serviceRoles` evidently means one of the served services, or one of their methods
+ */
+export function requireFullServiceNames(
+  served: readonly DescService[],
+  serviceRoles: ServiceRoles = {},
+): void {
+  const known = [...BUILT_IN_SERVICES, ...served.map(({ typeName }) => typeName)];
+  const unlisted = served.filter(({ typeName }) => serviceRoles[typeName] === undefined);
+  for (const name of Object.keys(serviceRoles)) {
+    if (known.includes(name)) continue;
+    const meant =
+      served.find((service) => namesMethodOf(service, name)) ??
+      unlisted.find((service) => misnames(service, name));
+    if (meant === undefined) continue;
+    throw new AccessConfigInvalid(
+      `access.serviceRoles has ${name}, which restricts nothing: list ${meant.typeName} instead, for all of its methods`,
+    );
+  }
+}
+
+function namesMethodOf({ typeName, methods }: DescService, given: string): boolean {
+  return given.startsWith(`${typeName}/`) || methods.some(({ name }) => given === `${typeName}.${name}`);
+}
+
+/** A similar name counts only for a built-in service, because an application may have both `shop.v1.Carts` and `shop.v2.Carts`. */
+function misnames({ typeName, name }: DescService, given: string): boolean {
+  if ([typeName, name].some((each) => each.toLowerCase() === given.toLowerCase())) return true;
+  return closestWord(given, BUILT_IN_SERVICES) === typeName;
 }

@@ -3,6 +3,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { expose, shop, startShop } from "../../client/database/shop.js";
@@ -119,22 +120,17 @@ test("a node warns of the unknown names in tls and serviceRoles, and refuses tho
   const { tls, access } = securityFiles();
   const logger = new RecordingLogger();
   const mistakes = { optionalClientCerts: true, cafile: "ca.crt", unset: undefined };
-  const peer = { ...securityFiles().tls, peerNames: ["node"] };
-  const names = [
-    "DatabaseService",
-    "raftnode.v1.DatabaseServce",
-    "raftnode.v1.TableService",
-    "shop.v1.KvService",
-  ];
+  const peer = { ...securityFiles().tls, crlFile: "revoked.crl" };
+  const names = ["KvService", "raftnode.v1.KvServce", "raftnode.v1.TableService", "shop.v1.KvService"];
   const serviceRoles = Object.fromEntries(names.map((name) => [name, ["admin"] as const]));
   await startShop({ tls: { ...tls, ...mistakes, peer }, access: { ...access, serviceRoles }, logger });
   expect(actionsIn(logger)).toEqual(
     [
       /^tls.optionalClientCerts is not an option.*optionalClientCertificates/,
       /^tls.cafile is not an option.*did you mean caFile/,
-      /^tls.peer.peerNames is not an option/,
-      /has DatabaseService.*did you mean raftnode.v1.DatabaseService/,
-      /has raftnode.v1.DatabaseServce.*did you mean raftnode.v1.DatabaseService/,
+      /^tls.peer.crlFile is not an option/,
+      /has KvService.*did you mean raftnode.v1.KvService/,
+      /has raftnode.v1.KvServce.*did you mean raftnode.v1.KvService/,
     ].map((pattern) => expect.stringMatching(pattern)),
   );
   const { caFile, ...withoutCa } = tls;
@@ -145,4 +141,45 @@ test("a node warns of the unknown names in tls and serviceRoles, and refuses tho
   await expect(startShop({ tls: withPeerName, expose: undefined })).rejects.toThrow("did you mean peerNames");
   const misspelt = { anonymous: false, tokenFile: access.tokensFile };
   await expect(startShop({ access: misspelt })).rejects.toThrow("access.tokenFile is not an option");
+});
+
+test("a node does not start if its peer names are only in tls.peer", async () => {
+  const { tls } = securityFiles();
+  const peer = { ...securityFiles().tls, peerNames: ["node"] };
+  await expect(startShop({ tls: { ...tls, peer } })).rejects.toThrow("move it to tls.peerNames");
+  await startShop({ tls: { ...tls, peer, peerNames: peer.peerNames } });
+});
+
+function reserving(...names: string[]): Options {
+  return {
+    access: { serviceRoles: Object.fromEntries(names.map((name) => [name, ["admin"] as const])) },
+    routes: () => (router) => router.service(PlacementService, {}),
+  };
+}
+
+test.for([
+  ["DatabaseService", "raftnode.v1.DatabaseService"],
+  ["raftnode.v1.DatabaseServce", "raftnode.v1.DatabaseService"],
+  ["raftnode.v1.DatabaseService.Query", "raftnode.v1.DatabaseService"],
+  ["PlacementService", "placement.PlacementService"],
+  ["placement.placementService", "placement.PlacementService"],
+  ["placement.PlacementService/CreateTopic", "placement.PlacementService"],
+] as const)("a node does not start if serviceRoles has %s in place of %s", async ([name, meant]) => {
+  await expect(startShop(reserving(name))).rejects.toThrow(
+    `has ${name}, which restricts nothing: list ${meant}`,
+  );
+});
+
+test("a node does not start if serviceRoles lists a method beside its service", async () => {
+  const options = reserving("placement.PlacementService", "placement.PlacementService/CreateTopic");
+  await expect(startShop(options)).rejects.toThrow("restricts nothing");
+});
+
+test("serviceRoles may list similar services that this node does not serve", async () => {
+  const similar = [
+    "placement.PlacementService2",
+    "placement.PlacementService.v2.Admin",
+    "shop.DatabaseService",
+  ];
+  await expect(startShop(reserving(...similar, "raftnode.v1.KvService"))).resolves.toBeDefined();
 });
