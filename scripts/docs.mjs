@@ -22,7 +22,6 @@ const TABLES = {
   remedies: remediesTable,
   commands,
   "examples/database/active-worker.ts": listing,
-  "examples/database/delete-tenant.ts": listing,
   "examples/database/expiry.ts": listing,
   "examples/database/new-shape.ts": listing,
   "examples/database/pages.ts": listing,
