@@ -14,6 +14,7 @@ import type { EmbeddedNode, RaftGroup, RunningProcess } from "./embedded-node.js
 import { metricsPage } from "./group/group-metrics.js";
 import { type MachineGroup, resolveMachine } from "./group/machine-group.js";
 import { peerRoutes } from "./group/peer-routes.js";
+import { GROUP_ZERO } from "./group-zero.js";
 import { HostedGroups } from "./host/groups/hosted-groups.js";
 import { consoleFiles } from "./http/console-files.js";
 import { operatorHandler, pagesOf } from "./http/operator-http.js";
@@ -95,7 +96,7 @@ export async function embedRaftNode<M extends StateMachine>(
       options.onOpen?.(opened);
     };
     const groups = new HostedGroups(host, () => ({ ...options, onOpen }));
-    const { group, services, clientRoutes, memberRoutes } = await groups.open(0n, { members });
+    const { group, services, clientRoutes, memberRoutes } = await groups.open(GROUP_ZERO, { members });
     warnOfIgnoredMembers(members, group.node.membership, logger);
     host.network.identities.allOpen();
     const { readiness } = services();

@@ -11,6 +11,7 @@ import type { RaftGroup } from "../embedded-node.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 import { membershipOptions } from "../group/group-context.js";
 import { senderChecks } from "../group/peer-routes.js";
+import { GROUP_ZERO } from "../group-zero.js";
 import { advertisedAddress } from "../process/addresses.js";
 import { joiningFile } from "../process/host-folder.js";
 import type { HostProcess } from "../process/host-process.js";
@@ -74,7 +75,7 @@ function hostDiscovery(
     );
   }
   const checks = new SenderChecks(senderChecks(host, true), network.received);
-  const reachability = { ...membershipOptions(0n, host, group), clusterId: options.clusterId };
+  const reachability = { ...membershipOptions(GROUP_ZERO, host, group), clusterId: options.clusterId };
   return {
     routes: discoveryRoutes({
       node,

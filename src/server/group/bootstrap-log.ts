@@ -12,6 +12,7 @@ import { bootstrapRecord, bootstrapSnapshot } from "../../raft/runtime/bootstrap
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../raft/runtime/membership/membership.js";
 import type { DurableLog } from "../../raft/runtime/ports/log.js";
 import type { SnapshotSink, SnapshotStore } from "../../raft/runtime/ports/snapshot-store.js";
+import { roleOf } from "../group-zero.js";
 import type { GroupBootstrap, SnapshotBody } from "./group-startup.js";
 
 const BEGINNING = { index: BOOTSTRAP_INDEX, term: BOOTSTRAP_TERM, currentTerm: BOOTSTRAP_TERM };
@@ -32,7 +33,7 @@ export async function bootstrapIfNew(
   const { confState, awaitedIndex, bootstrapId } = log.membership;
   const isBlank = (confState?.voters.length ?? 0) === 0 && awaitedIndex === undefined;
   // A member of group 0 can only have voted with a blank log if it is waiting to join an existing cluster.
-  const isNew = isBlank && (id !== 0n || !hasVoted(log));
+  const isNew = isBlank && (!roleOf(id).definesCluster || !hasVoted(log));
   const lacksState = begin.state !== undefined && awaitsInitialState(bootstrapId, log.storage.lastIndex());
   if (isNew || lacksState)
     await bootstrapLog(log, snapshots, bootstrapRecord(begin.members, begin.isSplit), begin);

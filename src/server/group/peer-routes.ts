@@ -8,6 +8,7 @@ import { rejectedIdentity, removedSender } from "../../raft/transport/peers/admi
 import type { SenderChecksOptions } from "../../raft/transport/peers/sender-checks.js";
 import type { OpenUnknownGroup } from "../../raft/transport/peers/unknown-groups.js";
 import type { Routes } from "../../rpc/calls/routing.js";
+import { roleOf } from "../group-zero.js";
 import type { HostProcess } from "../process/host-process.js";
 import { takeCommand } from "./command-forwarding.js";
 import type { StartedNode } from "./start-node.js";
@@ -35,7 +36,7 @@ export function peerRoutes(
 /** Returns the routes for peer calls that name one group. */
 export function memberRoutes(host: HostProcess, group: GroupId, { node, inbox, calls }: StartedNode): Routes {
   return groupRoutes({
-    ...senderChecks(host, group === 0n),
+    ...senderChecks(host, roleOf(group).definesCluster),
     inbox,
     received: host.network.received,
     limits: host.options.transportLimits,

@@ -7,6 +7,7 @@ import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { delay } from "../../util/delay.js";
+import { roleOf } from "../group-zero.js";
 import type { HostProcess } from "../process/host-process.js";
 import type { MemberList } from "../process/node-options.js";
 import type { Directory } from "./directory/directory.js";
@@ -44,7 +45,8 @@ export class GroupDeletions {
    */
   async delete(group: GroupId): Promise<NodeId[]> {
     const { directory } = this;
-    if (group === 0n) throw invalid("group 0 cannot be deleted: it shares the data folder of the node");
+    if (roleOf(group).isPermanent)
+      throw invalid("group 0 cannot be deleted: it shares the data folder of the node");
     const bootstrapId =
       this.groups.find(group)?.open?.started.node.membership.bootstrapId ??
       directory.deletionOf(group)?.bootstrapId ??

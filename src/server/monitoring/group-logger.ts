@@ -3,6 +3,7 @@
 import type { GroupId } from "../../raft/core/types.js";
 import type { Clock } from "../../util/clock.js";
 import type { Logger } from "../../util/logger.js";
+import { roleOf } from "../group-zero.js";
 
 /** How often the same message is logged per period. Further occurrences are logged at debug level. */
 const MAX_TIMES = 10;
@@ -21,7 +22,7 @@ export class GroupLoggers {
   /** Group 0 is usually the only group, so it logs unchanged. Other groups log their info messages at debug level. */
   of(groupId: GroupId): Logger {
     const { logger } = this;
-    if (groupId === 0n) return logger;
+    if (!roleOf(groupId).isOneOfMany) return logger;
     const group = groupId.toString();
     return {
       debug: (fields, message) => logger.debug({ group, ...fields }, message),

@@ -32,6 +32,7 @@ import type { Routes } from "../../rpc/calls/routing.js";
 import { type Connection, connectionKey } from "../../rpc/connection.js";
 import { errorForConnect, fitGrpcErrors } from "../../rpc/protocols/grpc-status.js";
 import { PROXY_BUFFERING_HEADER } from "../../rpc/wire/headers.js";
+import { GROUP_ZERO, roleOf } from "../group-zero.js";
 import { guardedCall, guardInterceptor } from "../security/guard-interceptor.js";
 import type { TlsOptions } from "../security/tls.js";
 
@@ -102,15 +103,16 @@ export class MountedRoutes {
   }
 
   #route(path: string, group: string | null): Route {
-    const id = group === null ? 0n : parseGroupId(group);
+    const id = group === null ? GROUP_ZERO : parseGroupId(group);
     if (id === undefined) {
       const problem = `the header ${GROUP_HEADER} must be a group's id in decimal, not ${JSON.stringify(group)}`;
       throw new ConnectError(problem, Code.InvalidArgument);
     }
-    const own = id === 0n ? this.#table(this.#options.routes).get(path) : undefined;
+    const { isDefault } = roleOf(id);
+    const own = isDefault ? this.#table(this.#options.routes).get(path) : undefined;
     if (own !== undefined) return own;
     const routes = this.#options.routesOfGroup?.(id, path);
-    if (routes === undefined && id !== 0n) throw unknownGroup(id);
+    if (routes === undefined && !isDefault) throw unknownGroup(id);
     const route = routes && this.#table(routes).get(path);
     if (route === undefined) throw new ConnectError(`group ${id} does not serve ${path}`, Code.Unimplemented);
     return route;

@@ -16,6 +16,7 @@ import { requireDialable } from "../../../rpc/dialing/address.js";
 import type { Logger } from "../../../util/logger.js";
 import { SerialQueue } from "../../../util/serial-queue.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
+import { roleOf } from "../../group-zero.js";
 import { advertisedAddress } from "../../process/addresses.js";
 import { directoryFile } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
@@ -148,7 +149,7 @@ export class Directory {
 
   #merge({ entries: given = [], operation, deletions = [], groupSummaries = [] }: DirectoryChange): void {
     for (const entry of given) checkEntry(entry);
-    if (deletions.some(({ group }) => group === 0n)) throw invalid("group 0 cannot be deleted");
+    if (deletions.some(({ group }) => roleOf(group).isPermanent)) throw invalid("group 0 cannot be deleted");
     const { zone } = this;
     // A process is the authority on its own zone.
     const entries = mergeEntries([...this.#current.entries, ...given]).map((entry) =>

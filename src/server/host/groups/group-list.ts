@@ -13,6 +13,7 @@ import { type NodeId, sortedIds } from "../../../raft/core/types.js";
 import { remedyOf } from "../../../raft/remedies/remedy.js";
 import { differs } from "../../../raft/runtime/comparison/standing.js";
 import { describeFault, isDamage, StorageFault } from "../../../raft/storage/storage-fault.js";
+import { roleOf } from "../../group-zero.js";
 import { agreementMessage } from "../../services/state-comparison.js";
 import type { GroupView } from "./group-view.js";
 import { isSplitFailure } from "./split.js";
@@ -76,7 +77,7 @@ export function isUnhealthy({
   mismatchedPeers,
 }: GroupView): boolean {
   // The data of group 0 cannot be deleted, so it stays on a process that has left the group.
-  if (id === 0n && state === "removed") return false;
+  if (roleOf(id).isPermanent && state === "removed") return false;
   if (state === "running" && stuck !== undefined) return true;
   if (impairment !== undefined || differs(agreement) || mismatchedPeers.length > 0) return true;
   return state === "failed" || state === "removed" || (state === "running" && leaderId === undefined);

@@ -12,6 +12,7 @@ import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../raft/runtime/bootstra
 import { BootstrapMismatch, invalid } from "../../../raft/runtime/errors.js";
 import { refused } from "../../../raft/runtime/membership/membership-change.js";
 import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
+import { roleOf } from "../../group-zero.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { checkMembers, memberList, readMembers } from "../../process/node-options.js";
 import { membershipMessage } from "../../services/membership/membership-message.js";
@@ -47,7 +48,7 @@ export class ReplicaRequests {
   async create({ group, members: given }: Pick<CreateReplicaRequest, "group" | "members">): Promise<void> {
     const { options, logs } = this.host;
     const members = readMembers(given, invalid);
-    if (group === 0n || members.size === 0)
+    if (roleOf(group).isPermanent || members.size === 0)
       throw invalid("a replica needs members, and a group other than 0");
     checkMembers(options.id, members, invalid);
     const placed = initialMembers(group, members.size, this.directory.current.entries);

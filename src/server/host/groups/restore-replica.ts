@@ -11,6 +11,7 @@ import { requireDialable } from "../../../rpc/dialing/address.js";
 import { crc32 } from "../../../util/checksum.js";
 import { messageOf } from "../../../util/thrown.js";
 import { untilAborted } from "../../../util/until-aborted.js";
+import { roleOf } from "../../group-zero.js";
 import type { HostProcess } from "../../process/host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
@@ -53,7 +54,7 @@ export class ReplicaRestores {
 
   #check({ group, address, backup, index, term }: RestoreReplicaStart): SnapshotInfo {
     const { host, groups } = this;
-    if (group === 0n) throw invalid("group 0 can only be restored into a new cluster");
+    if (roleOf(group).isPermanent) throw invalid("group 0 can only be restored into a new cluster");
     requireDialable(address, "address", invalid);
     if (
       backup === undefined ||

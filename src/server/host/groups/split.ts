@@ -12,6 +12,7 @@ import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js"
 import { messageOf } from "../../../util/thrown.js";
 import type { SnapshotBody } from "../../group/group-startup.js";
 import type { StartedNode } from "../../group/start-node.js";
+import { roleOf } from "../../group-zero.js";
 import { groupFolder } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
@@ -53,7 +54,7 @@ export function splitGroup<M extends StateMachine>(
   split: Split,
 ): Promise<void> {
   const { parent, id } = split;
-  if (id === parent || id === 0n)
+  if (id === parent || roleOf(id).isPermanent)
     throw invalid(`group ${parent} cannot be split into group ${id}: choose an unused id`);
   const started = groups.find(parent)?.open?.started;
   if (started === undefined) throw invalid(`group ${parent} is not open on this node`);

@@ -18,6 +18,7 @@ import type { Routes } from "../../../rpc/calls/routing.js";
 import { GROUP_HEADER } from "../../../rpc/wire/headers.js";
 import { onAbortOf } from "../../../util/shared-signal.js";
 import { maxHealthWatches } from "../../group/mount-services.js";
+import { GROUP_ZERO } from "../../group-zero.js";
 import { GROUP_SERVICES } from "../../mount/adapter-options.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { StreamEnding } from "../../services/leader/stream-ending.js";
@@ -62,18 +63,18 @@ export function hostHealthRoutes(
   }
   const maxWatches = maxHealthWatches(options);
   const own = healthService({ readiness, calls: { stream }, clock, services: () => BUILT_IN, maxWatches });
-  const hasGroupZero = (): boolean => groups.find(0n)?.open !== undefined;
-  const isInGroupZero = (): boolean => groups.find(0n)?.open?.started.node.isMember === true;
+  const hasGroupZero = (): boolean => groups.find(GROUP_ZERO)?.open !== undefined;
+  const isInGroupZero = (): boolean => groups.find(GROUP_ZERO)?.open?.started.node.isMember === true;
   // gRPC avoids a node that refuses its health check, but uses one that has none. That check does not get the tokens of calls.
   access.isHiddenWithoutToken = ({ method, namesGroup }) =>
     method === Health.method.watch && namesGroup !== true && !hasGroupZero();
 
   /** Returns undefined if the named group is not open here. */
   const find = (id: GroupId | undefined, reportsGroupZero: boolean): HealthService | undefined =>
-    id === undefined && !reportsGroupZero ? own : groups.findForCall(id ?? 0n)?.health();
+    id === undefined && !reportsGroupZero ? own : groups.findForCall(id ?? GROUP_ZERO)?.health();
   const select = (context: HandlerContext): HealthService => {
     const service = find(groupOf(context), isInGroupZero());
-    if (service === undefined) throw unknownGroup(0n);
+    if (service === undefined) throw unknownGroup(GROUP_ZERO);
     return service;
   };
 

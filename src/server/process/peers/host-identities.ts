@@ -13,6 +13,7 @@ import {
 } from "../../../raft/runtime/membership/membership.js";
 import type { Clock } from "../../../util/clock.js";
 import type { Logger } from "../../../util/logger.js";
+import { GROUP_ZERO, roleOf } from "../../group-zero.js";
 import { FolderEpoch } from "./folder-epoch.js";
 import { MemberIdentities, type Rejection } from "./member-identities.js";
 
@@ -64,14 +65,14 @@ export class HostIdentities {
     // The epoch stays 0 until a group has held an election.
     const terms = () =>
       [...groups]
-        .flatMap(([id, { durableTerm }]) => (id === 0n ? [] : durableTerm()))
+        .flatMap(([id, { durableTerm }]) => (roleOf(id).definesCluster ? [] : durableTerm()))
         .filter((term) => term > BOOTSTRAP_TERM);
     const epoch = await FolderEpoch.open({ ...options, terms });
     /** The last known term of group 0. Undefined until the group has been opened. */
     let term = options.hasGroup0 ? undefined : 0n;
     const durableTerm = (): Term | undefined => {
       // Keep the last term after the group is closed.
-      term = groups.get(0n)?.durableTerm() ?? term;
+      term = groups.get(GROUP_ZERO)?.durableTerm() ?? term;
       return term === undefined ? undefined : term + epoch.current;
     };
     const closedGroups: ClosedGroups = { mayHaveElected: options.hasOtherGroups === true };
@@ -112,7 +113,7 @@ export class HostIdentities {
     this.#groups.set(id, { membership, durableTerm });
     const joined = this.#count(memberIds(membership), 1);
     const left = before !== undefined && this.#count(memberIds(before.membership), -1);
-    if (joined || left || id === 0n) this.#publishMembers();
+    if (joined || left || roleOf(id).definesCluster) this.#publishMembers();
   }
 
   /** Forgets a group that was closed. Its members stay known until the next membership update. */
@@ -144,7 +145,7 @@ export class HostIdentities {
 
   #publishMembers(): void {
     const confState = create(ConfStateSchema, { voters: [...this.#groupsOf.keys()] });
-    const index = this.#groups.get(0n)?.membership.index ?? 0n;
+    const index = this.#groups.get(GROUP_ZERO)?.membership.index ?? 0n;
     this.#identities.adopt(membershipOf(confState, index, new Map()));
   }
 

@@ -8,6 +8,7 @@ import { ReceivedMetrics } from "../../../raft/transport/transport-metrics.js";
 import type { Cleanup } from "../../../util/cleanup.js";
 import type { Clock } from "../../../util/clock.js";
 import type { Logger } from "../../../util/logger.js";
+import { GROUP_ZERO, roleOf } from "../../group-zero.js";
 import { advertisedAddress } from "../addresses.js";
 import { logFolder } from "../host-folder.js";
 import type { ListeningOptions } from "../host-options.js";
@@ -52,8 +53,8 @@ export async function openNetwork({
   const { clock, logger } = common;
   const { id, clusterId, dataDir, electionTimeoutMs, transportLimits: limits } = options;
   const dir = logFolder(dataDir);
-  const hasGroup0 = groupIds.includes(0n);
-  const hasOtherGroups = groupIds.some((group) => group !== 0n);
+  const hasGroup0 = groupIds.includes(GROUP_ZERO);
+  const hasOtherGroups = groupIds.some((group) => !roleOf(group).definesCluster);
   const identities = await HostIdentities.open({ dir, self: id, hasGroup0, hasOtherGroups, clock, logger });
   cleanup.add(() => identities.close());
   const stopIfLost = (rejection: Rejection | undefined): void => {
