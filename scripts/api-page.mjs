@@ -9,8 +9,8 @@ export const API_PAGE = "docs/reference/api.md";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const NAME_LINK = /\[`([^`]+)`\]\(([^):#\s]*)(?:#([^)]*))?\)/g;
-/** Fewer members than this are repeated, because a link would save the reader nothing. */
-const MIN_SHARED_MEMBERS = 5;
+/** Shared members with fewer words than this are repeated, because a link would save the reader nothing. */
+const MIN_SHARED_WORDS = 65;
 const KINDS = { class: "Class", interface: "Interface", type: "Type", function: "Function", enum: "Enum" };
 
 /** A user implements these, and so needs every type that their members name. */
@@ -72,26 +72,37 @@ export async function apiSections(names) {
   return withMemberLists([...sections].sort(([a], [b]) => a.localeCompare(b, "en")));
 }
 
-/** Completes each section's text. If an earlier section describes many of the same members, it links there for those. */
+/** Completes each section's text. If another section describes many of the same members, it links there for those. */
 function withMemberLists(sections) {
   const done = new Map();
-  for (const [name, { heading, parts, members }] of sections) {
+  // Interfaces come first, so that a class links to those that it implements.
+  const isClass = ([, { heading }]) => heading.startsWith(KINDS.class);
+  for (const [name, { heading, parts, members }] of sections.toSorted((a, b) => isClass(a) - isClass(b))) {
     let own = members;
     const links = [];
     for (const [other, earlier] of done) {
-      const shared = own.filter(({ item }) => earlier.items.includes(item));
-      if (shared.length < MIN_SHARED_MEMBERS) continue;
+      const shared = own.filter((member) => earlier.members.some((listed) => describes(listed, member)));
+      if (itemsOf(shared).split(/\s+/).length < MIN_SHARED_WORDS) continue;
       own = own.filter((member) => !shared.includes(member));
       const names = new Set(shared.map((member) => `\`${member.name}\``));
       const anchor = earlier.heading.toLowerCase().replace(": ", "-");
       links.push(`It also has these members of [${other}](#${anchor}): ${[...names].join(", ")}.`);
     }
-    const items = own.map(({ item }) => item);
-    const lists = name === "RaftNode" ? byUse(own) : [items.join("\n")];
+    const lists = name === "RaftNode" ? byUse(own) : [itemsOf(own)];
     const text = [...parts, ...lists, ...links].filter((part) => part !== "").join("\n\n");
-    done.set(name, { heading, text, items });
+    done.set(name, { heading, text, members: own });
   }
-  return done;
+  return new Map(sections.map(([name]) => [name, done.get(name)]));
+}
+
+/** Whether a listed member says all about another one: they are equal, or the other inherits its comment. */
+function describes(listed, member) {
+  if (listed.item === member.item) return true;
+  return member.inherited !== "" && listed.name === member.name && listed.description === member.inherited;
+}
+
+function itemsOf(members) {
+  return members.map(({ item }) => item).join("\n");
 }
 
 function byUse(members) {
@@ -101,8 +112,7 @@ function byUse(members) {
     return member;
   });
   const advanced = members.filter((member) => !everyday.includes(member));
-  const listOf = (some) => some.map(({ item }) => item).join("\n");
-  return ["### Everyday members", listOf(everyday), "### Advanced members", listOf(advanced)];
+  return ["### Everyday members", itemsOf(everyday), "### Advanced members", itemsOf(advanced)];
 }
 
 function declarationsOf(specifier) {
@@ -135,12 +145,14 @@ function sectionOf(name, specifier, symbol, checker) {
   const [first] = symbol.declarations;
   const kind = KINDS[/^(?:export |declare |abstract )*(\w+) /.exec(first.getText())?.[1]] ?? "Constant";
   const heading = `${kind}: ${name}`;
-  const declarations = symbol.declarations.flatMap((node) => [
-    node.members === undefined ? fenced(codeOf(node)) : "",
-    commentOf(node),
-  ]);
+  const members = membersOf(symbol, checker);
+  // The list of members says all that the declaration of a type would.
+  const hasList = (node) => node.members !== undefined || (kind === KINDS.type && members.length > 0);
+  const declarations = symbol.declarations
+    .filter((node) => !isHidden(node))
+    .flatMap((node) => [hasList(node) ? "" : fenced(codeOf(node)), commentOf(node)]);
   const parts = [`## ${heading}`, `Import it from \`${specifier}\`.`, ...declarations];
-  return { heading, parts, members: membersOf(symbol, checker) };
+  return { heading, parts, members };
 }
 
 /** Lists inherited members too, except those of other packages, such as `Error.stack`. */
@@ -156,13 +168,23 @@ function membersOf(symbol, checker) {
       const signature = codeOf(node)
         .replace(/\/\*\*.*?\*\//gs, "")
         .replace(/\s+/g, " ");
-      const comment = commentOf(node) || inheritedComment(member, checker);
-      const short = signature.replace(/^readonly |;$/g, "").replace(/^(\w+\?: .*) \| undefined$/, "$1");
+      const description = descriptionOf(member, checker);
+      const inherited = commentOf(node) === "" ? description : "";
+      const comment = inherited || commentOf(node);
+      const short = shortened(signature);
       const code = short.includes("`") ? `\`\` ${short} \`\`` : `\`${short}\``;
       const item = `- ${code}${comment && `\\\n${comment}`}`.replace(/\n(?=.)/g, "\n  ");
-      return { name: member.name, signature, item };
+      return { name: member.name, signature, description, inherited, item };
     }),
   );
+}
+
+/** Leaves out what only the compiler needs: `readonly` on fields, and the types that refuse an option that is set to undefined. */
+function shortened(signature) {
+  return signature
+    .replace(/(?<=^|[{;] )readonly |;$|;(?= \})/g, "")
+    .replace(/^(\w+\?: .*) \| undefined$/, "$1")
+    .replace(/<Given extends Having<"\w+">>| & Defined<"\w+", Given>/g, "");
 }
 
 /** A member that depends on a conditional type has a declaration in each branch. Only the documented ones are meant for readers. */
@@ -174,9 +196,12 @@ function shownDeclarations(member) {
 
 function isPublic(node) {
   const isOurs = !posix.relative(root, node.getSourceFile().fileName).includes("node_modules/");
-  return (
-    isOurs && !/^(#|private |protected )/.test(node.getText()) && !node.getFullText().includes("@hidden")
-  );
+  return isOurs && !/^(#|private |protected )/.test(node.getText()) && !isHidden(node);
+}
+
+/** `@hidden` marks what must stay in the declarations, but is of no use to a reader. */
+function isHidden(node) {
+  return commentOf(node).includes("@hidden");
 }
 
 function codeOf(node) {
@@ -190,7 +215,8 @@ function fenced(code) {
   return `\`\`\`ts\n${code.trim()}\n\`\`\``;
 }
 
-function inheritedComment(member, checker) {
+/** Returns the text of a member's comment without its tags. A member without a comment has that of its interface. */
+function descriptionOf(member, checker) {
   return member
     .getDocumentationComment(checker)
     .map(({ text }) => text)

@@ -36,8 +36,8 @@ export interface PlacementClientOptions {
    */
   readonly tls?: ClientTls | (() => ClientTls) | undefined;
   /**
-   * The token that authenticates this client to nodes that use tokens. It is sent with every call, so use it only over TLS or a
-   * trusted network. A function is called for every call. Default: none.
+   * The client's token, or a function that returns it for each call. Every call carries it, so use it only over TLS or a trusted
+   * network. Default: none.
    */
   readonly token?: string | (() => string | undefined) | undefined;
   /** The group that calls about members, the leader and logs refer to, if nodes host several groups. Default 0. */

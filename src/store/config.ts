@@ -101,7 +101,7 @@ export interface PlacementConfig {
   readonly comparison?: ComparisonOptions | undefined;
   /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
-  /** Limits of the store. See `PlacementLimits`. */
+  /** Limits of the store. */
   readonly limits?: Partial<PlacementLimits> | undefined;
   /** Whether `/metrics` also has the series that etcd's alerts and dashboards use. Default false. */
   readonly etcdMetrics?: boolean | undefined;

@@ -27,9 +27,9 @@ interface NodeListenerOptions extends Pick<listener.ListenerOptions, "routes"> {
   readonly logger?: Logger | undefined;
   /** How long open calls may take to end after `close`. Default 2,000. */
   readonly shutdownGraceMs?: number | undefined;
-  /** Serves calls that name a group in the header `raft-group`. Default: there are no groups. */
+  /** Serves calls that name a group in the header `raft-group`. Default: there are no groups. @hidden */
   readonly routesOfGroup?: RoutesOfGroup | undefined;
-  /** Limits on connections, messages and snapshot transfers. See `TransportLimits`. */
+  /** Limits on connections, messages and snapshot transfers. */
   readonly limits?: Partial<TransportLimits> | undefined;
 }
 

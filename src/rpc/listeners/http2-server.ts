@@ -19,7 +19,7 @@ import { divideByProtocol } from "./shared-port.js";
 
 /** Options of `listenHttp2`. */
 export interface Http2ServerOptions extends ListenerOptions {
-  /** Serves connections that speak HTTP/1.1. Default: they are closed. */
+  /** Serves connections that speak HTTP/1.1. Default: they are closed. @hidden */
   readonly http1?: SharedPortHttp1 | undefined;
   /** Makes the listener accept only TLS. `requestCert` and `rejectUnauthorized` enable mutual TLS. */
   readonly tls?: SecureServerOptions | undefined;

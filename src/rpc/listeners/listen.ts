@@ -11,7 +11,7 @@ export interface ListenAddress {
 }
 
 export interface ListenTarget extends ListenAddress {
-  /** Holds the address until a server listens on its socket. See `reserveAddress`. */
+  /** Holds the address until a server listens on its socket. See `reserveAddress`. @hidden */
   readonly reservation?: Server | undefined;
 }
 

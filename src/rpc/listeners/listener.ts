@@ -20,11 +20,11 @@ export interface ListenerOptions extends ListenTarget {
   readonly routes: Routes;
   /** See `RoutingOptions`. */
   readonly selectRoutes?: SelectRoutes | undefined;
-  /** Authorizes every call. Default: all are accepted. */
+  /** Authorizes every call. Default: all are accepted. @hidden */
   readonly guard?: CallGuard | undefined;
   /** The header from which `GuardInput.forwardedUser` is read. Default: none. */
   readonly forwardedUserHeader?: string | undefined;
-  /** The paths of the JSON gateway. Default: none. */
+  /** The paths of the JSON gateway. Default: none. @hidden */
   readonly gateway?: GatewayPaths | undefined;
   readonly allowsOrigin?: Pipeline["allowsOrigin"];
   /** Serves paths that have no route, such as probes. Default: 404. */
@@ -33,7 +33,7 @@ export interface ListenerOptions extends ListenTarget {
   readonly limits: RpcLimits;
   /** The largest request message of a route that sets no limit of its own. */
   readonly maxRequestBytes: number;
-  /** Lets several listeners share `maxCallMemoryBytes`. Default: this listener has the whole limit to itself. */
+  /** Lets several listeners share `maxCallMemoryBytes`. Default: this listener has the whole limit to itself. @hidden */
   readonly budget?: MemoryBudget | undefined;
   /** How long open calls may take to end after `close`. */
   readonly shutdownGraceMs: number;

@@ -29,13 +29,13 @@ export interface GroupOptions<M extends StateMachine> {
   readonly onOpen?: ((group: RaftGroup<M>) => void) | undefined;
   /** The duration of a tick. An election starts after 10 to 15 ticks without a leader, unless `raft` changes that. Default 100. */
   readonly tickIntervalMs?: number | undefined;
-  /** The core's configuration, such as `electionTick`. See `RaftOptions`. */
+  /** The core's configuration, such as `electionTick`. */
   readonly raft?: RaftOptions | undefined;
   /** Whether the leader may serve reads under its lease. Must be the same on all nodes. Default false. See `RaftNodeOptions`. */
   readonly leaseReads?: boolean | undefined;
   /** Whether a leader whose process has ended is replaced without waiting for the election timeout. Default true. */
   readonly fastFailover?: boolean | undefined;
-  /** Limits on the node's queues, batches and timeouts. See `NodeLimits`. */
+  /** Limits on the node's queues, batches and timeouts. */
   readonly nodeLimits?: Partial<NodeLimits> | undefined;
   /** When the log is compacted, and how much of it is kept for peers that lag slightly. */
   readonly compaction?: Partial<CompactionOptions> | undefined;

@@ -67,7 +67,7 @@ export interface HostOptions {
   readonly logLevel?: LogLevelControl | undefined;
   /** The log's quota and the free disk space that it requires. See the options of `LmdbStorage`. */
   readonly log?: Pick<LmdbStorageOptions, "space" | "freeBytes" | "compactFileBytes"> | undefined;
-  /** Limits on connections, messages and snapshot transfers. See `TransportLimits`. */
+  /** Limits on connections, messages and snapshot transfers. */
   readonly transportLimits?: Partial<TransportLimits> | undefined;
   /** How long calls in flight may take to finish when the node is closed. Default 2,000. */
   readonly shutdownGraceMs?: number | undefined;

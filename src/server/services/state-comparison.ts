@@ -28,6 +28,7 @@ import { StreamLimit } from "./stream-limit.js";
 export type ComparedNode = Partial<Pick<RaftNode, "compareStates" | "rebuildState">>;
 
 interface InspectedNode extends ComparedNode {
+  /** @internal */
   readonly internals: Partial<Pick<NodeInternals, "inspectState">>;
 }
 

@@ -45,7 +45,7 @@ export class TestCluster<N> implements AsyncDisposable {
     this.#world = world;
   }
 
-  /** Starts the nodes and waits for a leader. */
+  /** Starts the nodes and waits for a leader. @hidden */
   static async start<N>(
     releases: Releases<N>,
     settings: ClusterSettings<N>,

@@ -46,7 +46,7 @@ export class TestReplica<M extends Machine = Machine> extends TypedTestNode<M> i
   declare readonly views: ReplicaViews<M>;
   readonly #process: NodeProcess;
 
-  /** @param next the release whose commands and queries the test may call, even on a node that lacks them */
+  /** @param next the release whose commands and queries the test may call, even on a node that lacks them @hidden */
   constructor(process: NodeProcess, raft: RaftNode, machine: TypedStateMachine<M["types"]>, next: Machine) {
     super(process, raft, machine);
     this.#process = process;

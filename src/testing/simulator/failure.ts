@@ -57,6 +57,7 @@ export class SimulationFailure extends Error {
   readonly command: string | undefined;
   readonly #context: FailureContext;
 
+  /** Only `simulate` creates it. @hidden */
   constructor(finding: Finding, context: FailureContext) {
     super(report(finding, context), finding.cause === undefined ? undefined : { cause: finding.cause });
     this.kind = finding.kind;

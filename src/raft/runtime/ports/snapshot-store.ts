@@ -45,15 +45,15 @@ export interface SnapshotStore {
 
   /**
    * Called when the core has not accepted a fully received snapshot, unless that is the latest one. The body may be removed, because
-   * it is installed only if it is received again. But keep one that was passed to `install` and has not been opened. If this method
-   * is absent, the store must detect unused bodies itself.
+   * it is installed only if it is received again. But keep one that was passed to `install` and has not been opened. If absent, the
+   * store must detect unused bodies itself.
    */
   release?(snapshotId: string): void;
 
   /**
-   * Called when the log begins after `index`, and the state or a snapshot holds all earlier entries, or when a snapshot has
-   * turned out to be incomplete. Removes a snapshot of an earlier state once no reader holds it. If this method is absent, the
-   * snapshot stays until it is replaced.
+   * Called when the log begins after `index`, and the state or a snapshot holds all earlier entries, or when a snapshot has turned
+   * out to be incomplete. Removes a snapshot of an earlier state once no reader holds it. If absent, the snapshot stays until it is
+   * replaced.
    */
   removeBefore?(index: LogIndex): Promise<void>;
   /** @internal Keeps an incomplete body, which `removeBefore` is about to remove, where no node reads it. */
@@ -66,8 +66,8 @@ export interface SnapshotStore {
 export interface SnapshotReader {
   readonly sizeBytes: number;
   /**
-   * Reads up to `maxBytes` at `offset`. Returns an empty array at the end. A caller that needs the bytes only until its next call
-   * can pass `memory`, which the reader may fill. This avoids allocating a buffer per chunk, which V8 collects late.
+   * Reads up to `maxBytes` at `offset`. Returns an empty array at the end. To save allocations, a caller that needs the bytes only
+   * until its next call can pass `memory`, which the reader may fill.
    */
   read(offset: number, maxBytes: number, memory?: Uint8Array): Promise<Uint8Array>;
   close(): Promise<void>;

@@ -14,12 +14,12 @@ export interface Command {
 }
 
 /**
- * The replicated application state, to which a node applies committed commands. It stores its applied index together with its
- * state, so that a restart resumes from there.
+ * The replicated state, to which a node applies committed commands. It stores its applied index with the state, so that a restart
+ * resumes there.
  *
- * Calls of `apply`, `restore`, `snapshot` and `contents` never overlap, and `close` waits for them until the stop times out. Everything
- * else can run whenever one of them awaits: `snapshot().write`, `checkProposal`, `evaluate`, `query` and the program's own reads.
- * So either change the state in one step after the last `await`, or make reads wait until it is consistent.
+ * Calls of `apply`, `restore`, `snapshot` and `contents` never overlap, and `close` waits for them until the stop times out.
+ * Everything else can run whenever one of them awaits: `snapshot().write`, `checkProposal`, `evaluate`, `query` and the program's
+ * own reads. So either change the state in one step after the last `await`, or make reads wait until it is consistent.
  */
 export interface StateMachine {
   /** The last index that the state contains, or 0 if it is blank. */
@@ -31,17 +31,17 @@ export interface StateMachine {
   readonly durableIndex: LogIndex;
 
   /**
-   * Applies the commands in order and advances to `appliedIndex`, which is at least the last command's index (entries without a
-   * command advance it too). Returns one result per command for its proposer; do not modify a result afterwards. It must be
-   * deterministic. Throwing stops the node, so return an error result for an invalid command.
+   * Applies the commands in order and advances to `appliedIndex`, which entries without a command also raise. Returns one result per
+   * command, which must not change afterwards. It must be deterministic. Throwing stops the node, so return an error result for an
+   * invalid command.
    *
-   * Synchronous work blocks the whole process, including heartbeats, and after an election timeout of silence the others elect a
-   * new leader. A command should take a millisecond or less, and never more than a tick. Move longer work to a worker thread that
-   * `apply` awaits. A call can get `maxApplyBatchEntries` commands, however slow they are, so one that awaits each command needs
-   * `applyProgress`. Under overload, the node refuses proposals that have too little time left (`inboxFull`).
+   * Synchronous work blocks heartbeats, and costs the leadership after an election timeout. A command should take a millisecond or
+   * less, and never more than a tick: await a worker thread for longer work. A call can get `maxApplyBatchEntries` commands, however
+   * slow, so one that awaits each needs `applyProgress`. Under overload, the node refuses proposals that have too little time left
+   * (`inboxFull`).
    *
-   * @param maxResultBytes A state machine whose results can be large may return early once they add up to this size. It returns
-   *   the results so far, with its `appliedIndex` at the last of those commands, and gets the other commands in the next call.
+   * @param maxResultBytes Once the results add up to this size, the call may return them, with its `appliedIndex` at the last of
+   *   their commands. The next call gets the others.
    */
   apply(
     commands: readonly Command[],
@@ -57,9 +57,9 @@ export interface StateMachine {
   checkProposal?(command: Uint8Array): void;
 
   /**
-   * Runs on the leader as a command is appended, and returns the data of its entry. So the log can carry the effect of a command
-   * instead of the command. Calls are in log order, and begin when the leader has applied all entries of earlier terms. The entry
-   * may still be refused or lost, and a later call then names its index again.
+   * Runs on the leader as a command is appended, and returns the data of its entry, such as the command's effect. Calls are in log
+   * order, and begin when the leader has applied all entries of earlier terms. The entry may still be refused or lost, and a later
+   * call then names its index again.
    *
    * Returning a promise leaves the command out for now: the method gets the same bytes again when the promise has resolved.
    * @throws RaftNodeError for the proposer. Any other exception stops the node.
@@ -69,8 +69,7 @@ export interface StateMachine {
     | undefined;
 
   /**
-   * Whether `evaluate` is that hook. Set it to false if the machine has a method of that name for a purpose of its own. A node does not
-   * start with such a method unless this is set.
+   * Whether `evaluate` is that hook. A machine with a method of that name must set it to true or false, or the node does not start.
    */
   readonly usesEvaluateHook?: boolean | undefined;
 
@@ -81,8 +80,8 @@ export interface StateMachine {
   readonly applyProgress?: number | undefined;
 
   /**
-   * Runs a read-only query against the current state, for `RaftClientService.Read`. Without this method, that service supports
-   * only writes. A thrown error is returned to the caller.
+   * Serves `RaftClientService.Read` without changing the state. The caller gets any error that it throws. If absent, that service
+   * only writes.
    */
   query?(query: Uint8Array): Uint8Array | Promise<Uint8Array>;
 
@@ -107,27 +106,27 @@ export interface StateMachine {
   restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void>;
 
   /**
-   * Reads a snapshot's body before the node gives up its state for it, and describes any damage. Each chunk is valid only until
-   * the next is requested. Called concurrently with the other methods. If this method is absent, only the body's checksum is
-   * verified, which does not show damage that was copied from the sender's state.
+   * Reads a snapshot's body before the node gives up its state for it, and describes any damage. Each chunk is valid only until the
+   * next is requested. Called concurrently with the other methods. If absent, only the checksum is verified, which misses damage in
+   * the sender's state.
    */
   findSnapshotDamage?(body: AsyncIterable<Uint8Array>): Promise<string | undefined>;
 
   /**
-   * Lists the state, so that the members can compare digests of it. Returns undefined if that is not possible right now. If this
-   * method is absent, the replica takes no part in comparisons.
+   * Lists the state, so that the members can compare it. Returns undefined if it cannot right now. If absent, the replica is not
+   * compared.
    */
   contents?(): StateContents | undefined | Promise<StateContents | undefined>;
 
   /**
-   * Deletes the state and frees its disk space. Called only at startup, when the log begins beyond the state and a snapshot is
-   * about to be restored. If this method is absent, the disk needs space for both the old and the new state.
+   * Deletes the state and frees its disk space. Called only at startup, when the log begins beyond the state and a snapshot is about
+   * to be restored. If absent, the disk needs space for both the old and the new state.
    */
   clear?(): Promise<void>;
 
   /**
-   * Versions the commands for rolling upgrades, in which a member that does not understand a command would diverge from the
-   * others. If absent, all members are assumed to understand every command. `RaftNode.start` alone does not use it.
+   * Versions the commands for rolling upgrades. If absent, all members are assumed to understand every command. `RaftNode.start`
+   * alone does not use it.
    */
   readonly commandFormats?: CommandFormats | undefined;
 
@@ -157,7 +156,7 @@ export interface StateMachine {
 
   /**
    * Called once, when the node starts. Call `listener` if the state becomes unusable outside of `apply`, as when a read finds damage
-   * or a write in the background fails. The node then stops at once. If this method is absent, it runs until `apply` throws.
+   * or a write in the background fails. The node then stops at once. If absent, it runs until `apply` throws.
    */
   watchStateFailure?(listener: (error: Error) => void): void;
 
@@ -193,7 +192,10 @@ export interface CommandFormats {
   readonly allowed: number;
   /** Returns the command that raises `allowed`. The leader proposes it when all members can read that format. */
   allow(format: number): Uint8Array;
-  /** If it is present, the leader calls it instead of proposing `allow(format)`, and again later if it fails. Calls do not overlap. */
+  /**
+   * If it is present, the leader calls it instead of proposing `allow(format)`, and again later if it fails. Calls do not overlap.
+   * @hidden
+   */
   enable?(format: number, leader: FormatProposer): Promise<void>;
 }
 

@@ -13,14 +13,13 @@ export interface PeerTransport {
    */
   readonly maxCommandBytes?: number | undefined;
   /**
-   * Validates a member's address. Returns a description of the problem that begins with the address, or undefined if it is valid.
-   * Members can be added only at valid addresses. If this method is absent, all addresses are valid.
+   * Describes, beginning with the address, why no member can be added there. Returns undefined for a valid address. If absent, all
+   * addresses are valid.
    */
   addressProblem?(address: string): string | undefined;
   /**
-   * Whether the peer's process has evidently ended: it has no connection to this one and refuses new ones. Silence is not enough.
-   * A transport that implements this calls `PeerInbox.reportDown`. If this method is absent, elections always wait for the
-   * timeout.
+   * Whether the peer's process has evidently ended: it has no connection to this one and refuses new ones. Silence is not enough. A
+   * transport that implements this calls `PeerInbox.reportDown`. If absent, elections always wait for the timeout.
    */
   isDown?(id: NodeId): boolean;
   /**
@@ -59,10 +58,7 @@ export interface PeerInbox {
   admits(from: NodeId): boolean;
   /** True if this node has stopped or failed and accepts no more messages. */
   readonly isClosed?: boolean | undefined;
-  /**
-   * Whether the node is rejected because it was removed, in which case it should be notified. If this method is absent, the
-   * reason is unknown.
-   */
+  /** Whether the node is rejected because it was removed, in which case it should be notified. If absent, the reason is unknown. */
   hasRemoved?(id: NodeId): boolean;
   /**
    * Queues all of the messages or none.
@@ -77,6 +73,6 @@ export interface PeerInbox {
   reportDown?(id: NodeId): void;
   /** Reports whether the snapshot announced by a MsgSnapshot was delivered. */
   reportSnapshot(id: NodeId, delivered: boolean): void;
-  /** Reports that a member has responded that this node was removed. If this method is absent, such responses are ignored. */
+  /** Reports that a member has responded that this node was removed. If absent, such responses are ignored. */
   reportRemoved?(): void;
 }

@@ -37,9 +37,8 @@ export interface LogFileOptions {
   /** Called once if a write fails. The log accepts no more writes after that, and the process should exit. */
   readonly onFatal?: ((error: Error) => void) | undefined;
   /**
-   * Size in bytes of the cache of recent entries, shared by all groups. Entries that are applied soon after being written are
-   * read from it. Entries not yet on disk are always kept in memory. Default 2 MiB, and at most 1,024 entries. Both limits are 16
-   * times as high while entries wait to be applied.
+   * The size of the cache of recent entries, shared by all groups. Entries not yet on disk are always kept in memory. Default 2 MiB,
+   * and at most 1,024 entries. Both limits are 16 times as high while entries wait to be applied.
    */
   readonly cacheBytes?: number | undefined;
   /** The limits beyond which new commands are refused for lack of space. */

@@ -27,11 +27,11 @@ export interface SenderChecksOptions extends ConnectionRules {
   readonly verifyPeer?:
     | ((id: NodeId, identityHeader: string) => string | ConnectError | undefined)
     | undefined;
-  /** Receives the address that an admitted sender advertises. */
+  /** Receives the address that an admitted sender advertises. @hidden */
   readonly learnAddress?: ((id: NodeId, address: string) => void) | undefined;
   /** @internal Receives the sender of a request that is rejected because it is meant for another node id. */
   readonly onMisaddressed?: ((sender: Omit<Sender, "id">) => void) | undefined;
-  /** Receives the incarnation of an admitted sender. */
+  /** Receives the incarnation of an admitted sender. @hidden */
   readonly observeIncarnation?: ((id: NodeId, incarnation: string) => void) | undefined;
   /** Receives the connection of every admitted request. Fast failover needs the transport's function of this name here. */
   readonly observeConnection?: ((id: NodeId, connection: InboundConnection) => void) | undefined;
