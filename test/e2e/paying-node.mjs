@@ -1,4 +1,4 @@
-// A node of a typed machine that pays new items until it reads a line: "close" ends it, and any other is printed with its state. It
+// A node that pays new items until it reads a line: "close" ends it, and any other is printed with its state. It
 // runs on any built checkout. Its argument is a JSON object: { checkout, isDurable, release, id, members, dataDir, prefix, retries }.
 
 import { join } from "node:path";
@@ -8,9 +8,8 @@ import { pathToFileURL } from "node:url";
 import { z } from "zod";
 
 const { checkout, isDurable, release, prefix, retries, ...options } = JSON.parse(process.argv[2]);
-const { defineDatabase, defineDurableMachine, defineMachine, embedRaftNode, table } = await import(
-  pathToFileURL(join(checkout, "dist", "index.js"))
-);
+const { defineDatabase, defineDurableMachine, defineMachine, embedRaftNode, MemoryStateMachine, table } =
+  await import(pathToFileURL(join(checkout, "dist", "index.js")));
 
 const input = z.object({ item: z.string(), amount: z.number().default(1) });
 const first = isDurable
@@ -80,11 +79,36 @@ function* migrate({ paid }, old) {
   for (const [item, amount] of old.paid) yield paid.put(item, amount);
 }
 
+/** The state of a machine on bytes, which has no idempotency keys. It numbers the items, and recognises a repeated one. */
+class Receipts {
+  numbers = new Map();
+
+  apply(command) {
+    const item = command.toString();
+    if (!this.numbers.has(item)) this.numbers.set(item, this.numbers.size + 1);
+    return `${this.numbers.get(item)}`;
+  }
+
+  snapshot() {
+    return JSON.stringify([...this.numbers]);
+  }
+
+  restore(snapshot) {
+    this.numbers = new Map(JSON.parse(snapshot.toString()));
+  }
+
+  contents() {
+    return Array.from(this.numbers, ([item, number]) => [item, `${number}`]);
+  }
+}
+
+const receipts = new Receipts();
 const releases = {
-  first: () => first,
-  migrated: second,
-  movingIn: () => database(isDurable ? { previous: first } : { previous: first, migrate }),
-  database: () => database({}),
+  first: () => ({ machine: first }),
+  migrated: () => ({ machine: second() }),
+  movingIn: () => ({ machine: database(isDurable ? { previous: first } : { previous: first, migrate }) }),
+  database: () => ({ machine: database({}) }),
+  bytes: () => ({ stateMachine: () => new MemoryStateMachine(receipts) }),
 };
 
 const ignore = () => {};
@@ -92,14 +116,32 @@ const alarm = (_, message) => console.log(`alarm ${message}`);
 const replica = await embedRaftNode({
   ...options,
   clusterId: "payments",
-  machine: releases[release](),
+  ...releases[release](),
   compaction: { afterEntries: 100, keepEntries: 20 },
   callBudget: { defaultDeadlineMs: 60_000 },
   logger: { debug: ignore, info: ignore, warn: ignore, error: alarm },
 });
 
+const typedCalls = {
+  pay: (item) => replica.commands.pay({ item }, { idempotencyKey: item }),
+  paid: () => replica.queries.paid(),
+};
+const byteCalls = {
+  async pay(item) {
+    try {
+      const { result } = await replica.write(Buffer.from(item));
+      return Buffer.from(result).toString();
+    } catch (error) {
+      if (error.outcome !== "unknown" || !isPaying) throw error;
+      return byteCalls.pay(item);
+    }
+  },
+  paid: () => replica.read(() => Array.from(receipts.numbers.keys(), (item) => [item, 1])),
+};
+const calls = release === "bytes" ? byteCalls : typedCalls;
+
 async function pay(item) {
-  console.log(`paid ${item} ${await replica.commands.pay({ item }, { idempotencyKey: item })}`);
+  console.log(`paid ${item} ${await calls.pay(item)}`);
 }
 
 const AWAITED_PAYMENTS = 40;
@@ -117,8 +159,8 @@ for await (const line of createInterface(process.stdin)) {
   if (line === "close") break;
   await paying;
   const { ledger, commandFormats } = replica.stateMachine;
-  const paid = await replica.queries.paid();
-  console.log(`${line} ${JSON.stringify({ paid, format: ledger.format, version: commandFormats?.allowed })}`);
+  const paid = await calls.paid();
+  console.log(`${line} ${JSON.stringify({ paid, format: ledger?.format, version: commandFormats?.allowed })}`);
 }
 await replica.close();
 process.exit();

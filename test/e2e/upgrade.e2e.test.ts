@@ -69,7 +69,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
 );
 
 test.skipIf(OLDER_CHECKOUT === undefined)(
-  "a node can be downgraded until all are upgraded, then history survives restarts",
+  "the store can be rolled back during and after its upgrade, and its history survives restarts",
   async () => {
     const { addresses, env, startNode } = await groupOfThree();
     const nodes = new Map<number, TestProcess>();
@@ -106,11 +106,15 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
     expect(allowed.status, allowed.stderr).toBe(ExitStatus.notFound);
     await put("last");
     expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
-    for (const id of [1, 2, 3]) await restart(id, MAIN);
-    for (const endpoint of addresses) {
-      const watch = start(["watch", "--key", "k", "--from-revision", "6", "--count", "1", "-e", endpoint]);
-      expect((await watch.finished).stdout).toContain("last");
+    for (const main of [MAIN, OLDER_MAIN]) {
+      for (const id of [1, 2, 3]) await restart(id, main);
+      for (const endpoint of addresses) {
+        const watch = start(["watch", "--key", "k", "--from-revision", "6", "--count", "1", "-e", endpoint]);
+        expect((await watch.finished).stdout).toContain("last");
+      }
     }
+    await put("rolled back");
+    expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
   },
 );
 
@@ -147,7 +151,7 @@ const KINDS = [
   { kind: "with tables", isDurable: true },
 ];
 
-type Release = "first" | "migrated" | "movingIn" | "database";
+type Release = "first" | "migrated" | "movingIn" | "database" | "bytes";
 
 /** Three nodes that pay items all the time, and an address for a fourth. */
 async function payingCluster(isDurable: boolean, firstRelease: Release = "first") {
@@ -211,6 +215,11 @@ async function payingCluster(isDurable: boolean, firstRelease: Release = "first"
       await retryUntilOk(["leader", "transfer", `${id}`], env);
     }
   };
+  /** The node stays stopped. */
+  const expectRollbackRefused = async (id: number): Promise<void> => {
+    await stop(id);
+    await spawn(id, OLDER_CHECKOUT, firstRelease, "refused").says(/upgrade raft-node on this node/);
+  };
   const statesAfter = (line: string): Promise<{ readonly paid: readonly [string, number][] }[]> =>
     Promise.all(
       [...nodes.values()].map(async (node) => {
@@ -218,7 +227,7 @@ async function payingCluster(isDurable: boolean, firstRelease: Release = "first"
         return JSON.parse((await node.says(new RegExp(`^${line} (.*)\\n`, "m")))[1] ?? "");
       }),
     );
-  const expectPaidOnce = async (format: number, version: number): Promise<void> => {
+  const expectPaidOnce = async (format?: number, version?: number): Promise<void> => {
     await statesAfter("stopped");
     const results = new Map(payments());
     for (const { paid, ...enabled } of await statesAfter("final")) {
@@ -234,16 +243,17 @@ async function payingCluster(isDurable: boolean, firstRelease: Release = "first"
     expect(runs.flatMap(({ stdout }) => stdout.match(/^alarm .*/gm) ?? [])).toEqual([]);
   };
   await Promise.all(members.map(({ id }) => launch(id, OLDER_CHECKOUT)));
-  return { addresses, env, crash, launch, roll, expectPaidOnce };
+  return { addresses, env, crash, launch, roll, expectRollbackRefused, expectPaidOnce };
 }
 
 test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
-  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, and then migrated",
+  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, refuses a late rollback, and is migrated",
   async ({ isDurable }) => {
-    const { roll, expectPaidOnce } = await payingCluster(isDurable);
+    const { roll, expectRollbackRefused, expectPaidOnce } = await payingCluster(isDurable);
     await roll([3], PROJECT_ROOT);
     await roll([3], OLDER_CHECKOUT);
     await roll([3, 2, 1], PROJECT_ROOT);
+    await expectRollbackRefused(1);
     await roll([1, 2, 3], PROJECT_ROOT, "migrated");
     await expectPaidOnce(NEWEST_COMMAND_FORMAT, 2);
   },
@@ -270,12 +280,15 @@ test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
   },
 );
 
-test.skipIf(OLDER_CHECKOUT === undefined)(
-  "a database pays each item once while it is upgraded, and then rolled back",
-  async () => {
-    const { roll, expectPaidOnce } = await payingCluster(true, "database");
+test.skipIf(OLDER_CHECKOUT === undefined).each([
+  { kind: "database", release: "database", format: formatWith("database"), version: DATABASE_VERSION },
+  { kind: "machine on bytes", release: "bytes", format: undefined, version: undefined },
+] as const)(
+  "a $kind pays each item once while it is upgraded, and then rolled back",
+  async ({ release, format, version }) => {
+    const { roll, expectPaidOnce } = await payingCluster(true, release);
     await roll([1, 2, 3], PROJECT_ROOT);
     await roll([1, 2, 3], OLDER_CHECKOUT);
-    await expectPaidOnce(formatWith("database"), DATABASE_VERSION);
+    await expectPaidOnce(format, version);
   },
 );
