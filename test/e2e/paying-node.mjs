@@ -160,7 +160,9 @@ for await (const line of createInterface(process.stdin)) {
   await paying;
   const { ledger, commandFormats } = replica.stateMachine;
   const paid = await calls.paid();
-  console.log(`${line} ${JSON.stringify({ paid, format: ledger?.format, version: commandFormats?.allowed })}`);
+  console.log(
+    `${line} ${JSON.stringify({ paid, format: ledger?.format, version: commandFormats?.allowed })}`,
+  );
 }
 await replica.close();
 process.exit();
