@@ -19,6 +19,7 @@ import type { Runtime } from "./runtime.js";
 import { OwnAddress } from "./status/own-address.js";
 import type { Stuck } from "./status/status.js";
 import { drain, handOver } from "./stopping.js";
+import type { Parts } from "./wiring/parts.js";
 
 /** A node, as seen by a part that needs only these of its internals. */
 export interface WithInternals<Name extends keyof NodeInternals> {
@@ -27,12 +28,14 @@ export interface WithInternals<Name extends keyof NodeInternals> {
 
 export class NodeInternals {
   readonly #runtime: Runtime;
+  readonly #parts: Parts;
   readonly #ownAddress: OwnAddress;
   #memoryService: MemoryService | undefined;
   #waitingFor: string | undefined;
 
   constructor(runtime: Runtime) {
     this.#runtime = runtime;
+    this.#parts = runtime.parts;
     this.#ownAddress = new OwnAddress(runtime);
   }
 
@@ -43,37 +46,37 @@ export class NodeInternals {
 
   /** The term that this node would still know after a crash. All its promises were made in this term or an earlier one. */
   get durableTerm(): Term {
-    return this.#runtime.durableTerm;
+    return this.#parts.messages.loop.durableTerm;
   }
 
   /** Whether this node appends no commands until a stalled write of its state returns. */
   get isLogBlocked(): boolean {
-    return this.#runtime.isLogBlocked;
+    return this.#parts.base.isLogBlocked;
   }
 
   /** See `NodeStatus.stuck`. */
   get stuck(): Stuck | undefined {
-    return this.#runtime.progress.stuck;
+    return this.#parts.monitors.progress.stuck;
   }
 
   /** Starts a read in the background, so that `stuck` is also found without callers. A sleeping group needs none. */
   probeProgress(): void {
-    if (!this.#runtime.isAsleep) this.#runtime.progress.probe();
+    if (!this.#runtime.isAsleep) this.#parts.monitors.progress.probe();
   }
 
   /** See `ProgressMonitor.watch`. */
   watchProgress(listener: (stuck: Stuck) => void): Cancel {
-    return this.#runtime.progress.watch(listener);
+    return this.#parts.monitors.progress.watch(listener);
   }
 
   /** See `NodeStatus.slowWriteMs`. */
   get slowWriteMs(): number | undefined {
-    return this.#runtime.slowWriteMs;
+    return this.#parts.monitors.health.slowWriteMs;
   }
 
   /** See `AutomaticTransfer.wasSlowLeader`. */
   get wasSlowLeader(): boolean {
-    return this.#runtime.automaticTransfer.wasSlowLeader;
+    return this.#parts.monitors.automaticTransfer.wasSlowLeader;
   }
 
   /** See `NodeStatus.snapshotFailure`. */
@@ -98,7 +101,7 @@ export class NodeInternals {
 
   /** Nodes that were bootstrapped with other members or another initial state. */
   get mismatchedPeers(): readonly NodeId[] {
-    return this.#runtime.bootstrapGuard.mismatchedPeers;
+    return this.#parts.messages.bootstrapGuard.mismatchedPeers;
   }
 
   /**
@@ -136,17 +139,17 @@ export class NodeInternals {
 
   /** Whether the group is asleep, and has served no write or read for two election timeouts. */
   get isIdle(): boolean {
-    return this.#runtime.sleep?.isUnused === true;
+    return this.#parts.messages.sleep?.isUnused === true;
   }
 
   /** Wakes the group if it sleeps. Call it when the leader cannot be reached, so that the group replaces a dead leader at once. */
   wake(): void {
-    this.#runtime.sleep?.callFailed();
+    this.#parts.messages.sleep?.callFailed();
   }
 
   /** Call it when you forward a call to the leader. If that leader is lost, a group that is in use replaces it before idle ones do. */
   markInUse(): void {
-    this.#runtime.sleep?.use();
+    this.#parts.messages.sleep?.use();
   }
 
   /** Whether a command or read has used half of its deadline, or their queue is half full. */
@@ -157,7 +160,7 @@ export class NodeInternals {
 
   /** Counts a command that was refused because of overload before it reached `propose`. */
   countRefusal(): void {
-    this.#runtime.metrics.count("proposalsRefused");
+    this.#parts.base.metrics.count("proposalsRefused");
   }
 
   /** Lets a caller skip the work of encoding a command. @throws RaftNodeError `inboxFull` if too many are pending */
@@ -181,14 +184,14 @@ export class NodeInternals {
 
   /** Names the voters without which an empty group elects no leader, if any. */
   get awaitedVoters(): string | undefined {
-    return this.#runtime.leaderId === undefined && this.#runtime.isMember
-      ? this.#runtime.bootstrapGuard.waitingFor
+    return this.#runtime.leaderId === undefined && this.#parts.base.isMember
+      ? this.#parts.messages.bootstrapGuard.waitingFor
       : undefined;
   }
 
   /** Why this leader refuses commands although it runs, if it does. */
   get commandRefusal(): string | undefined {
-    return this.#runtime.isLeader ? this.#runtime.forming.refusal?.() : undefined;
+    return this.#runtime.isLeader ? this.#parts.messages.forming.refusal?.() : undefined;
   }
 
   /** Sets `waitingFor`. */
@@ -198,7 +201,7 @@ export class NodeInternals {
 
   /** Discovery enables this guard, and decides when the node ignores its peers. */
   get forming(): Pick<FormingGuard, "enable" | "ignoresPeers" | "refusal"> {
-    return this.#runtime.forming;
+    return this.#parts.messages.forming;
   }
 
   /** Starts an election without waiting for the timeout. */
@@ -230,7 +233,7 @@ export class NodeInternals {
    * @throws RaftNodeError `invalidArgument`, synchronously, if called outside of `apply`.
    */
   extendApply(task: () => Promise<void>): Promise<void> {
-    const extension = this.#runtime.extendApply(task);
+    const extension = this.#parts.state.applier.extend(task);
     if (extension !== undefined) return extension;
     throw new RaftNodeError(
       "invalidArgument",
@@ -270,7 +273,8 @@ export class NodeInternals {
 }
 
 /** @throws RaftNodeError `invalidArgument` if the replica takes no part in comparisons */
-export function requireComparison({ comparison }: Runtime): Comparison {
+export function requireComparison({ parts }: Runtime): Comparison {
+  const { comparison } = parts.state;
   if (comparison !== undefined) return comparison;
   throw invalid(
     "this node does not compare states: that is turned off, or its state machine lacks `contents`",

@@ -12,6 +12,7 @@ type DerivedStatus = Pick<NodeStatus, "agreement" | "leaderId" | "leaderAddress"
 
 export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
   const { options, peers } = runtime;
+  const { base, monitors, messages } = runtime.parts;
   const core = runtime.coreStatus();
   const { stuck, waitingFor, mismatchedPeers, snapshotFailure } = node.internals;
   const { id, clusterId, stateMachine, snapshots } = options;
@@ -19,10 +20,10 @@ export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
     id,
     clusterId,
     state: runtime.state,
-    impairment: runtime.impairment,
+    impairment: monitors.impairment(),
     ...(stuck && { stuck }),
     agreement: node.agreement,
-    role: runtime.role,
+    role: base.role,
     term: core.hardState.term,
     vote: core.hardState.vote === 0n ? undefined : core.hardState.vote,
     leaderId: node.leaderId,
@@ -43,10 +44,10 @@ export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
     progress: runtime.isLeader ? (core.progress ?? []) : [],
     pendingProposals: runtime.requests.proposals.count,
     pendingReads: runtime.requests.reads.count,
-    inboxMessages: runtime.inbox.size,
-    readysInFlight: runtime.readysInFlight,
-    slowWriteMs: runtime.slowWriteMs,
-    applyLagMs: runtime.applyLag.measureMs(),
+    inboxMessages: messages.inbox.size,
+    readysInFlight: messages.loop.inFlight.length,
+    slowWriteMs: monitors.health.slowWriteMs,
+    applyLagMs: monitors.applyLag.measureMs(),
     snapshotFailure,
     space: runtime.space,
   });

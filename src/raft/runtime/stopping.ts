@@ -27,12 +27,12 @@ export interface StopOptions {
 }
 
 export interface StopContext extends TransferContext, FinalSnapshotContext {
-  isLeaving: boolean;
   readonly isMajorityDown: boolean;
   state: NodeState;
   readonly options: Pick<RaftNodeOptions, "id" | "log" | "stateMachine">;
   readonly requests: Pick<Requests, "proposals" | "transfers">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
+  announceLeaving(): void;
   closeTransport(): Promise<void>;
   interruptSleep(): void;
   shutDown(): Promise<void>;
@@ -86,7 +86,7 @@ export async function stopInOrder(context: StopContext, options: StopOptions = {
  */
 export async function handOver(context: StopContext, deadlineMs: number): Promise<boolean> {
   const { peers, options } = context;
-  context.isLeaving = true;
+  context.announceLeaving();
   const others = peers.membership.voters.filter((id) => id !== options.id);
   if (!context.isLeader || others.length === 0) return false;
   context.interruptSleep();

@@ -7,9 +7,10 @@
 
 import type { LogIndex } from "../../core/types.js";
 import { BOOTSTRAP_INDEX } from "../membership/membership.js";
+import type { MessageHooks } from "../message-hooks.js";
 import type { NodeContext } from "../node-context.js";
 
-export class FormingGuard {
+export class FormingGuard implements MessageHooks {
   /** While this is set, the node neither votes, acknowledges nor wins an election. */
   ignoresPeers = false;
   /** Says why a sole voter must refuse commands, if it must. */

@@ -13,6 +13,7 @@ import { hasPendingConfChange } from "../../core/raft/membership/proposed-change
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId, Term } from "../../core/types.js";
 import type { Peers } from "../membership/peers.js";
+import type { MessageHooks } from "../message-hooks.js";
 import { asksForVote, isLeaderMessage, termNotice } from "../message-kinds.js";
 import type { DurableLog } from "../ports/log.js";
 
@@ -64,7 +65,7 @@ export interface ReadmissionParts {
   readonly send: (messages: readonly Message[]) => void;
 }
 
-export class Readmission {
+export class Readmission implements MessageHooks {
   constructor(private readonly parts: ReadmissionParts) {}
 
   /** A returning replica has no vote until it has a snapshot that is at least as recent as its invitation. */

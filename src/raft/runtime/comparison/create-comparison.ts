@@ -12,14 +12,13 @@ export interface ComparisonContext extends NodeContext, StandingContext, Pick<Co
     "id" | "stateMachine" | "snapshots" | "comparison" | "divergenceStore"
   >;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
-  readonly snapshotting: { take(): Promise<unknown> };
 }
 
 /** Every replica has a standing, because its log can fork even if its state is never compared. */
-export function createStanding(context: ComparisonContext): Standing {
+export function createStanding(context: ComparisonContext, takeSnapshot: () => Promise<unknown>): Standing {
   const { id, stateMachine, snapshots, comparison, divergenceStore: store } = context.options;
   const mode = stateMachine.contents === undefined ? "off" : completeComparison(comparison).mode;
-  const renewSnapshot = async (): Promise<unknown> => snapshots.latest() && context.snapshotting.take();
+  const renewSnapshot = async (): Promise<unknown> => snapshots.latest() && takeSnapshot();
   return new Standing(context, { id, mode, store, renewSnapshot });
 }
 

@@ -9,6 +9,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, Term } from "../../core/types.js";
 import { BOOTSTRAP_INDEX, isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
+import type { MessageHooks } from "../message-hooks.js";
 import type { Standing } from "./standing.js";
 
 export interface ForkGuardParts {
@@ -18,7 +19,7 @@ export interface ForkGuardParts {
   readonly logger: Logger;
 }
 
-export class ForkGuard {
+export class ForkGuard implements MessageHooks {
   /** The commit index when the fork was detected, or at the start. A forked log cannot get beyond it. */
   #stuckAt: LogIndex;
   #hasWarned = false;

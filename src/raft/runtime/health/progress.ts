@@ -26,10 +26,8 @@ const STREAM_GRACE_MS = 500;
 
 export interface ProgressContext extends Pick<NodeContext, "clock" | "isLeader" | "leaderId" | "term"> {
   readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "tickIntervalMs">;
-  readonly applyLag: Pick<ApplyLag, "furthestApplied">;
   readonly peers: Pick<Peers, "membership">;
   readonly applied: LogIndex;
-  readonly impairment: Impairment | undefined;
 }
 
 export interface ProgressParts {
@@ -37,6 +35,8 @@ export interface ProgressParts {
     Reads,
     "awaitsConfirmation" | "confirmations" | "confirmedIndex" | "hasBackgroundRead"
   >;
+  readonly applyLag: Pick<ApplyLag, "furthestApplied">;
+  readonly impairment: () => Impairment | undefined;
   readonly applying: () => Operation | undefined;
   readonly isWriting: () => boolean;
   readonly log: Pick<RaftLog, "committed" | "lastIndex">;
@@ -66,7 +66,8 @@ export class ProgressMonitor {
   ) {}
 
   get stuck(): Stuck | undefined {
-    const { applied, impairment, settings } = this.context;
+    const { applied, settings } = this.context;
+    const impairment = this.parts.impairment();
     if (impairment !== undefined) return { cause: "impaired", message: impairment.message };
     const limitMs = STUCK_TIMEOUTS * settings.electionTimeoutMs;
     const waitedMs = Math.round(this.#confirmationWaitMs - this.parts.graceMs());
@@ -126,7 +127,7 @@ export class ProgressMonitor {
 
   /** A stall counts before a read arrives, so that a replica with few reads is judged as soon as one with many. */
   #isApplyingStalled(lastTickMs: number): boolean {
-    const { applied, applyLag, leaderId } = this.context;
+    const { applied, leaderId } = this.context;
     const { log, reads } = this.parts;
     const needed = maxOf(reads.confirmedIndex, log.committed);
     if (applied >= needed || applied !== this.#applied) return false;
@@ -134,7 +135,7 @@ export class ProgressMonitor {
     // Missing entries cannot arrive during an election.
     if (operation === undefined) return leaderId !== undefined || applied < log.committed;
     // A command that no member has finished is slow everywhere, so no other node would serve better.
-    return operation.progressMs <= lastTickMs && applyLag.furthestApplied > applied;
+    return operation.progressMs <= lastTickMs && this.parts.applyLag.furthestApplied > applied;
   }
 
   #readIfDue(nowMs: number): void {
@@ -147,10 +148,10 @@ export class ProgressMonitor {
 
   /** A read would then show no more than the heartbeats between the processes, and frequent ones would keep the group awake. */
   #isReadyToSleep(): boolean {
-    const { applied, applyLag, isLeader, leaderId } = this.context;
+    const { applied, isLeader, leaderId } = this.context;
     const { liveness, log } = this.parts;
     if (liveness === undefined || leaderId === undefined) return false;
-    const isCurrent = applied === log.lastIndex() && applied === applyLag.furthestApplied;
+    const isCurrent = applied === log.lastIndex() && applied === this.parts.applyLag.furthestApplied;
     return isCurrent && (isLeader || liveness.isAlive(leaderId));
   }
 
@@ -171,9 +172,9 @@ export class ProgressMonitor {
   }
 
   #mayPeerServeBetter(): boolean {
-    const { applied, applyLag, impairment, peers } = this.context;
+    const { applied, peers } = this.context;
     if (memberIds(peers.membership).length < 2) return false;
-    return impairment?.kind !== "applyHangs" || applyLag.furthestApplied > applied;
+    return this.parts.impairment()?.kind !== "applyHangs" || this.parts.applyLag.furthestApplied > applied;
   }
 
   #whyUnconfirmed(): string {

@@ -14,6 +14,10 @@ const COMPACT_STATE_EVERY_MS = 60_000;
 export interface SpaceContext extends Pick<NodeContext, "clock" | "logger"> {
   readonly events: Pick<EventHub, "emit">;
   readonly options: Pick<RuntimeOptions, "log" | "stateMachine">;
+}
+
+export interface SpaceMonitorParts {
+  readonly automaticTransfer: Pick<AutomaticTransfer, "consider">;
   readonly snapshotting: Pick<Snapshotting, "spaceChecked">;
 }
 
@@ -24,7 +28,7 @@ export class SpaceMonitor {
 
   constructor(
     private readonly context: SpaceContext,
-    private readonly automaticTransfer: AutomaticTransfer,
+    private readonly parts: SpaceMonitorParts,
   ) {
     this.#unwatch = context.options.log.space?.watch((state) => this.#checked(state));
   }
@@ -34,9 +38,9 @@ export class SpaceMonitor {
   }
 
   #checked(state: SpaceState): void {
-    const { options, snapshotting } = this.context;
-    snapshotting.spaceChecked(state, options.log.space);
-    if (state !== "ok") this.automaticTransfer.consider("outOfSpace");
+    const { automaticTransfer, snapshotting } = this.parts;
+    snapshotting.spaceChecked(state, this.context.options.log.space);
+    if (state !== "ok") automaticTransfer.consider("outOfSpace");
     if (state !== this.#reported) this.#report(state);
     // The report comes first, because it makes the state machine drop what it can.
     if (state !== "ok") this.#compactState();

@@ -14,6 +14,7 @@ import { givenId } from "../../core/input/given-id.js";
 import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
+import type { MessageHooks } from "../message-hooks.js";
 import { isLeaderMessage } from "../message-kinds.js";
 import type { PeerLiveness, PeerTransport } from "../ports/transport.js";
 import type { RuntimeOptions } from "../runtime-options.js";
@@ -64,7 +65,7 @@ export function createLeaderLossDetector(
   });
 }
 
-export class LeaderLossDetector {
+export class LeaderLossDetector implements MessageHooks {
   /** The successor that the leader of `term` named when it last put this node to sleep. */
   #named: { readonly successor: NodeId; readonly term: Term } | undefined;
   #lastContactMs = 0;

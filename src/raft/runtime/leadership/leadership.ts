@@ -11,10 +11,9 @@ import type { EventHub } from "../status/events.js";
 import type { NodeRole } from "../status/status.js";
 
 export interface LeadershipContext extends Pick<NodeContext, "clock" | "logger" | "metrics" | "wake"> {
+  readonly id: NodeId;
   readonly events: Pick<EventHub, "emit">;
-  readonly options: { readonly id: NodeId };
   readonly peers: Pick<Peers, "membership" | "reportedRemoved">;
-  readonly requests: Pick<Requests, "leaderChanged" | "reads">;
 }
 
 export class Leadership {
@@ -45,9 +44,9 @@ export class Leadership {
   }
 
   get role(): NodeRole {
-    const { options, peers } = this.context;
+    const { id, peers } = this.context;
     const { raftState } = this.#softState;
-    return raftState === "follower" && isLearner(peers.membership, options.id) ? "learner" : raftState;
+    return raftState === "follower" && isLearner(peers.membership, id) ? "learner" : raftState;
   }
 
   /** How long this node has been the leader without interruption, or 0 if it is not the leader. */
@@ -56,8 +55,12 @@ export class Leadership {
   }
 
   /** Applies the states of a Ready. An undefined state is unchanged. */
-  changed(softState: SoftState | undefined, hardState: HardState | undefined): void {
-    const { clock, events, logger, metrics, peers, requests } = this.context;
+  changed(
+    softState: SoftState | undefined,
+    hardState: HardState | undefined,
+    requests: Pick<Requests, "leaderChanged" | "reads">,
+  ): void {
+    const { clock, events, logger, metrics, peers } = this.context;
     const isNewTerm = hardState !== undefined && hardState.term !== this.#term;
     if (hardState !== undefined) this.#term = hardState.term;
     if (softState === undefined) return;

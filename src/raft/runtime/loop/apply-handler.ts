@@ -18,35 +18,41 @@ import type { EventHub } from "../status/events.js";
 import type { NodeRole } from "../status/status.js";
 
 export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "metrics" | "term"> {
-  readonly comparison: Pick<Comparison, "restored"> | undefined;
-  readonly standing: Pick<Standing, "restored">;
   readonly events: Pick<EventHub, "emit">;
   readonly isRemoved: boolean;
   readonly options: Pick<RuntimeOptions, "id" | "applyGuard">;
   readonly peers: Pick<Peers, "adopt" | "membership" | "reportedRemoved">;
+  readonly role: NodeRole;
+}
+
+export interface ApplyHandlerParts {
   readonly requests: Pick<
     Requests,
     "confChanges" | "entryApplied" | "proposals" | "reads" | "skippedBySnapshot"
   >;
-  readonly role: NodeRole;
-  readonly snapshotting: Pick<Snapshotting, "commandApplied" | "progressed" | "restored">;
+  readonly standing: Pick<Standing, "restored">;
+  readonly snapshotting: () => Pick<Snapshotting, "commandApplied" | "progressed" | "restored">;
+  readonly comparison: () => Pick<Comparison, "restored"> | undefined;
+  /** Called when there may be a new Ready. */
+  readonly takeReadys: () => void;
 }
 
 export class ApplyHandler implements ApplyObserver {
   constructor(
     private readonly context: ApplyContext,
-    /** Called when there may be a new Ready. */
-    private readonly scheduleCycle: () => void,
+    private readonly parts: ApplyHandlerParts,
   ) {}
 
   entryApplied(entry: Entry, result: Uint8Array | undefined): void {
-    const { options, requests, snapshotting } = this.context;
-    if (result !== undefined) snapshotting.commandApplied(entry.index);
+    const { options } = this.context;
+    const { requests, snapshotting } = this.parts;
+    if (result !== undefined) snapshotting().commandApplied(entry.index);
     requests.entryApplied(entry, result ?? options.applyGuard?.resultOfSkipped?.(entry.index));
   }
 
   membershipApplied(membership: Membership): void {
-    const { events, logger, metrics, peers, requests, role: roleBefore } = this.context;
+    const { events, logger, metrics, peers, role: roleBefore } = this.context;
+    const { requests } = this.parts;
     const removed = peers.adopt(membership);
     requests.reads.membershipChanged();
     requests.confChanges.membershipChanged();
@@ -60,22 +66,23 @@ export class ApplyHandler implements ApplyObserver {
   }
 
   confChangeApplied(entry: Entry, outcome: ConfChangeOutcome): void {
-    const { logger, requests } = this.context;
+    const { logger } = this.context;
     if (outcome.kind === "refused") {
       logger.warn(
         { index: entry.index, error: outcome.error },
         "a membership change was not applied: it does not fit the current membership",
       );
     }
-    requests.confChanges.applied(entry, outcome);
+    this.parts.requests.confChanges.applied(entry, outcome);
     this.#failCallsIfRemoved();
   }
 
   snapshotApplied(snapshot: Snapshot, membership: Membership): void {
-    const { events, logger, metrics, requests } = this.context;
+    const { events, logger, metrics } = this.context;
+    const { requests, standing, snapshotting, comparison } = this.parts;
     const { metadata } = snapshot;
     const index = metadata?.index ?? 0n;
-    this.context.snapshotting.restored(index);
+    snapshotting().restored(index);
     if (isBootstrap(snapshot)) {
       this.membershipApplied(membership);
       return;
@@ -83,8 +90,8 @@ export class ApplyHandler implements ApplyObserver {
     metrics.count("snapshotsInstalled");
     logger.info({ index }, "installed a snapshot from the leader");
     requests.skippedBySnapshot(index);
-    this.context.comparison?.restored();
-    this.context.standing.restored();
+    comparison()?.restored();
+    standing.restored();
     this.membershipApplied(membership);
     requests.confChanges.settle(membership);
     this.#failCallsIfRemoved();
@@ -92,11 +99,11 @@ export class ApplyHandler implements ApplyObserver {
   }
 
   progressed(index: LogIndex): void {
-    const { requests, snapshotting } = this.context;
+    const { requests, snapshotting, takeReadys } = this.parts;
     requests.reads.applied();
     requests.proposals.progressed(index);
-    snapshotting.progressed(index);
-    this.scheduleCycle();
+    snapshotting().progressed(index);
+    takeReadys();
   }
 
   /**

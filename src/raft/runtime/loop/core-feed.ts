@@ -1,10 +1,12 @@
 // Feeds the core the input that arrived since the last cycle: messages, then ticks, then callers' requests. Messages come first
-// because a queued heartbeat must count before the time that passed while it waited.
+// because a queued heartbeat must count before the time that passed while it waited. `#receive` is the only way into the core for
+// a peer's message.
 
+import type { Message } from "../../../gen/eraftpb_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { FormingGuard } from "../bootstrap/forming-guard.js";
-import type { Comparison } from "../comparison/comparison.js";
 import type { LeaderLossDetector } from "../leadership/leader-loss.js";
+import type { HookList } from "../message-hooks.js";
 import type { NodeContext } from "../node-context.js";
 import type { SnapshotStore } from "../ports/snapshot-store.js";
 import type { Requests } from "../requests/requests.js";
@@ -21,16 +23,16 @@ const MAX_CYCLE_BYTES = 256 * 1024;
 export interface CoreFeedParts {
   readonly node: RawNode;
   readonly inbox: Inbox;
+  readonly hooks: HookList;
   readonly gate: MessageGate;
-  readonly leaderLoss: Pick<LeaderLossDetector, "check" | "received" | "isInGrace">;
-  readonly loop: Pick<ReadyLoop, "acceptsEntries" | "received" | "wakeAfterWrite">;
+  readonly leaderLoss: Pick<LeaderLossDetector, "check" | "isInGrace">;
+  readonly loop: Pick<ReadyLoop, "acceptsEntries" | "wakeAfterWrite">;
   readonly ticker: Ticker;
   readonly requests: Requests;
   readonly forming: Pick<FormingGuard, "holdsProposals">;
   readonly snapshots: SnapshotStore;
   /** Undefined if the node never sleeps. */
-  readonly sleep: Sleep | undefined;
-  readonly comparison: Pick<Comparison, "intercepts" | "ticked"> | undefined;
+  readonly sleep: Pick<Sleep, "around" | "isAsleep"> | undefined;
 }
 
 export class CoreFeed {
@@ -61,40 +63,42 @@ export class CoreFeed {
   }
 
   #feedMessages(): void {
-    const { node, inbox, gate, loop, ticker, sleep, snapshots, leaderLoss } = this.parts;
+    const { inbox, loop, ticker } = this.parts;
     const { acceptsEntries } = loop;
     if (this.#beforeTicks === 0 && ticker.isDue) this.#beforeTicks = inbox.size;
     const messages = acceptsEntries ? inbox.takeMessages(MAX_CYCLE_BYTES) : inbox.takeAllButAppends();
     this.#beforeTicks = acceptsEntries ? Math.max(0, this.#beforeTicks - messages.length) : 0;
-    for (const message of messages) {
-      if (this.parts.comparison?.intercepts(message) === true) continue;
-      loop.received(message);
-      if (!gate.deliver(message, node)) this.context.metrics.count("messagesDropped");
-      if (message.snapshot !== undefined) releaseUnlessAccepted(message, node.snap(), snapshots);
-      leaderLoss.received(message);
-      sleep?.received(message);
-    }
+    for (const message of messages) this.#receive(message);
     if (acceptsEntries && inbox.size > 0) this.context.wake();
   }
 
+  #receive(message: Message): void {
+    const { node, hooks, gate, snapshots } = this.parts;
+    if (hooks.intercepts(message)) return;
+    hooks.arriving(message);
+    // The gate validates the message, and asks `hooks.accepts`, before the core steps it.
+    if (!gate.deliver(message, node)) this.context.metrics.count("messagesDropped");
+    if (message.snapshot !== undefined) releaseUnlessAccepted(message, node.snap(), snapshots);
+    hooks.received(message);
+  }
+
   #feedReports(): void {
-    const { node, inbox, sleep } = this.parts;
+    const { node, inbox, hooks } = this.parts;
     for (const report of inbox.takeReports()) {
       if (report.kind === "unreachable") {
         node.reportUnreachable(report.id);
-        sleep?.unreachable(report.id);
+        hooks.unreachable(report.id);
       } else node.reportSnapshot(report.id, report.delivered ? "finish" : "failure");
     }
   }
 
   #feedTicks(): void {
-    const { node, ticker, sleep, leaderLoss } = this.parts;
+    const { node, ticker, hooks, sleep, leaderLoss } = this.parts;
     if (this.#beforeTicks > 0) return;
     for (let due = ticker.take(); due > 0 && sleep?.isAsleep !== true; due -= 1) {
       this.context.metrics.count("ticks");
       if (!leaderLoss.isInGrace) node.tick();
-      this.parts.comparison?.ticked();
-      sleep?.ticked();
+      hooks.ticked();
     }
   }
 }

@@ -5,9 +5,8 @@ import type { Storage } from "../../core/log/storage.js";
 import type { RuntimeOptions } from "../runtime-options.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
 
-interface SnapshotSource {
-  readonly isQuarantined: boolean;
-  readonly snapshotting: Pick<Snapshotting, "provide">;
+interface SnapshotSource extends Pick<Snapshotting, "provide"> {
+  isQuarantined(): boolean;
 }
 
 export function coreStorage(
@@ -24,8 +23,8 @@ export function coreStorage(
     firstIndex: () => storage.firstIndex(),
     lastIndex: () => storage.lastIndex(),
     snapshot: (requestIndex, to) => {
-      if (source.isQuarantined) throw new StorageError("snapshotTemporarilyUnavailable");
-      return source.snapshotting.provide(requestIndex, to);
+      if (source.isQuarantined()) throw new StorageError("snapshotTemporarilyUnavailable");
+      return source.provide(requestIndex, to);
     },
   };
 }

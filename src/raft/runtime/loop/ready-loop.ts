@@ -5,36 +5,24 @@
 // Waiting for each write would keep that order, but a slow disk would then hold up heartbeats and cause elections. So the loop is
 // pipelined: while one Ready is being written, the next ones are taken, sent and applied. `#take` shows the steps.
 
-import type { HardState, Message, Snapshot } from "../../../gen/eraftpb_pb.js";
-import { hasPendingConfChange } from "../../core/raft/membership/proposed-changes.js";
+import type { HardState, Snapshot } from "../../../gen/eraftpb_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { Ready } from "../../core/ready.js";
-import type { LogIndex, NodeId, SoftState, Term } from "../../core/types.js";
+import type { LogIndex, SoftState, Term } from "../../core/types.js";
 import type { Applier } from "../apply/applier.js";
 import type { FormingGuard } from "../bootstrap/forming-guard.js";
-import type { ApplyLag } from "../health/apply-lag.js";
 import type { PendingWrite } from "../health/disk-lag.js";
 import type { NodeContext } from "../node-context.js";
 import type { DurableLog } from "../ports/log.js";
-import type { PeerTransport } from "../ports/transport.js";
 import type { Reads } from "../requests/reads.js";
-import {
-  markApplied,
-  markDeclinesLeadership,
-  markDeferrable,
-  markLagging,
-  markRestoring,
-} from "../signals.js";
 import { isSamePosition } from "../snapshots/snapshot-bodies.js";
 import type { SlownessMonitor } from "../status/slowness-monitor.js";
-import { Acknowledgements } from "./acknowledgements.js";
-import { CommitNotices } from "./commit-notices.js";
-import { SpareHeartbeats } from "./spare-heartbeats.js";
+import type { Outbox } from "./outbox.js";
 
 export interface ReadyLoopParts {
   readonly node: RawNode;
   readonly log: DurableLog;
-  readonly transport: Pick<PeerTransport, "send">;
+  readonly outbox: Pick<Outbox, "sendPersisted" | "sendReady">;
   /** Makes the body of a snapshot that the core has accepted the latest one. */
   readonly installBody: (snapshot: Snapshot) => Promise<void>;
   readonly applier: Applier;
@@ -42,15 +30,7 @@ export interface ReadyLoopParts {
   readonly forming: Pick<FormingGuard, "committed">;
   /** Maximum number of Readys that wait for the disk. At the limit, the node accepts no entries until one is durable. */
   readonly maxInFlight: number;
-  readonly tickIntervalMs: number;
-  /** Whether leaders may transfer leadership to this node. */
-  readonly isEligibleAsLeader: () => boolean;
-  readonly applyLag: Pick<ApplyLag, "furthestApplied" | "lags">;
   readonly appendMonitor: Pick<SlownessMonitor, "ended">;
-  /** Whether callers are waiting for entries to be applied on this node. */
-  readonly isAwaited: () => boolean;
-  /** Adds the signals that the group's runtimes exchange to outgoing messages. */
-  readonly mark: (messages: readonly Message[]) => void;
   /** Called when the role, leader or term may have changed. */
   readonly stateChanged: (softState: SoftState | undefined, hardState: HardState | undefined) => void;
 }
@@ -69,10 +49,6 @@ const QUICK_WRITE_MS = 20;
 
 export class ReadyLoop {
   readonly #inFlight: InFlight[] = [];
-  readonly #acknowledgements = new Acknowledgements();
-  // Only leaders need the next two, so they are created when this node first leads.
-  #notices: CommitNotices | undefined;
-  #spareHeartbeats: SpareHeartbeats | undefined;
   #durableTerm: Term;
   /** The log's latest promise. Its failure is handled already. */
   #written: Promise<void> | undefined;
@@ -129,24 +105,6 @@ export class ReadyLoop {
 
   halt(): void {
     this.#halted = true;
-    this.#notices?.halt();
-    this.#spareHeartbeats?.drop();
-  }
-
-  /** Must be called before the core steps a peer's message. */
-  received(message: Message): void {
-    this.#notices?.onReceived(message);
-    this.#spareHeartbeats?.onReceived(message);
-  }
-
-  /** Must be called before the core is fed new input. */
-  beginCycle(): void {
-    this.#notices?.beginCycle();
-  }
-
-  endCycle(): void {
-    this.run();
-    if (this.#notices !== undefined) this.#send(this.#notices.endCycle());
   }
 
   /** Processes all pending Readys. A synchronous applier calls this again from the last step of a Ready. */
@@ -164,14 +122,13 @@ export class ReadyLoop {
 
   /** Processes one Ready, following the contract in core/ready.ts step by step. */
   #take(): void {
-    const { node, applier, reads, stateChanged } = this.parts;
+    const { node, outbox, applier, reads, stateChanged } = this.parts;
     const ready = node.ready();
     const { snapshot, hardState } = ready;
     this.context.metrics.count("readys");
 
     // 1. Send the messages that do not depend on durability, before the write starts.
-    if (node.raft.role.kind === "leader") this.#sendAsLeader(ready.messages);
-    else this.#send(ready.messages);
+    outbox.sendReady(ready.messages);
     // 2. Write the snapshot, entries and hard state together. The log serves them from now on.
     const written = this.#write(ready);
     node.advanceAppendAsync(ready);
@@ -263,44 +220,7 @@ export class ReadyLoop {
 
   #persisted({ number, persistedMessages }: Pick<Ready, "number" | "persistedMessages">): void {
     this.parts.node.onPersistReady(number);
-    if (persistedMessages.length > 0 && !this.parts.isAwaited()) markDeferrable(persistedMessages);
-    this.#send(persistedMessages);
-  }
-
-  /** Holds back the messages that later ones may make redundant, and sends the others. */
-  #sendAsLeader(messages: readonly Message[]): void {
-    if (messages.length === 0) return;
-    this.#notices ??= this.#makeNotices();
-    this.#spareHeartbeats ??= this.#makeSpareHeartbeats();
-    this.#send(this.#spareHeartbeats.hold(this.#notices.deferNotices(messages)));
-  }
-
-  #makeNotices(): CommitNotices {
-    const { node } = this.parts;
-    return new CommitNotices({
-      clock: this.context.clock,
-      wake: () => this.context.wake(),
-      isUrgent: (to) => isChangingMembership(node) || isProbed(node, to),
-    });
-  }
-
-  #makeSpareHeartbeats(): SpareHeartbeats {
-    const { node, tickIntervalMs } = this.parts;
-    return new SpareHeartbeats(node, this.context.clock, tickIntervalMs, (held) => this.#send(held));
-  }
-
-  #send(messages: readonly Message[]): void {
-    if (messages.length === 0 || this.#halted) return;
-    const { log } = this.parts.node.raft;
-    const { applyLag } = this.parts;
-    if (log.isRestoring) markRestoring(messages, log.applied);
-    if (!this.parts.isEligibleAsLeader()) markDeclinesLeadership(messages);
-    else if (applyLag.lags()) markLagging(messages, log.committed - log.applied);
-    markApplied(messages, applyLag.furthestApplied);
-    this.parts.mark(messages);
-    const needed = messages.filter(this.#acknowledgements.isNeeded);
-    this.context.metrics.count("messagesSent", needed.length);
-    if (needed.length > 0) this.parts.transport.send(needed);
+    this.parts.outbox.sendPersisted(persistedMessages);
   }
 
   /**
@@ -325,14 +245,4 @@ export class ReadyLoop {
     }, this.#fail);
     return false;
   }
-}
-
-/** A member that is being removed must be notified promptly, because the leader soon stops sending to it. */
-function isChangingMembership({ raft }: RawNode): boolean {
-  return raft.role.kind === "leader" && hasPendingConfChange(raft, raft.role);
-}
-
-/** Probing ends only with the response to an append, even an empty one. */
-function isProbed({ raft }: RawNode, id: NodeId): boolean {
-  return raft.tracker.get(id)?.state !== "Replicate";
 }

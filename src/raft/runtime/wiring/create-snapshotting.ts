@@ -1,13 +1,13 @@
 // Connects a node's snapshots with its log, its state machine and its peers.
 
-import type { Status } from "../core/status.js";
-import type { LogIndex } from "../core/types.js";
-import type { Peers } from "./membership/peers.js";
-import type { NodeContext } from "./node-context.js";
-import { completeCompaction, type RaftNodeOptions } from "./options.js";
-import type { PeerTransport } from "./ports/transport.js";
-import { Snapshotting, type SnapshottingParts } from "./snapshots/snapshotting.js";
-import type { EventHub } from "./status/events.js";
+import type { Status } from "../../core/status.js";
+import type { LogIndex } from "../../core/types.js";
+import type { Peers } from "../membership/peers.js";
+import type { NodeContext } from "../node-context.js";
+import { completeCompaction, type RaftNodeOptions } from "../options.js";
+import type { PeerTransport } from "../ports/transport.js";
+import { Snapshotting, type SnapshottingParts } from "../snapshots/snapshotting.js";
+import type { EventHub } from "../status/events.js";
 
 /** A peer that stays silent for longer than this after a snapshot is taken for lost. */
 const MAX_BLOCKING_RESTORE_MS = 30_000;
@@ -15,7 +15,6 @@ const MAX_BLOCKING_RESTORE_MS = 30_000;
 interface SnapshottingContext extends NodeContext {
   readonly options: Pick<RaftNodeOptions, "log" | "stateMachine" | "snapshots" | "compaction">;
   readonly peers: Pick<Peers, "membership" | "isActive" | "silentMs">;
-  readonly transport: Pick<PeerTransport, "isDown">;
   readonly events: Pick<EventHub, "emit">;
   readonly applied: LogIndex;
   coreStatus(): Status;
@@ -24,6 +23,7 @@ interface SnapshottingContext extends NodeContext {
 export function createSnapshotting(
   context: SnapshottingContext,
   applier: SnapshottingParts["applier"],
+  transport: () => Pick<PeerTransport, "isDown">,
 ): Snapshotting {
   const { options, peers, events } = context;
   const { log, stateMachine, snapshots, compaction } = options;
@@ -36,8 +36,7 @@ export function createSnapshotting(
     applied: context.applied,
     progress: () => (context.isLeader ? (context.coreStatus().progress ?? []) : []),
     isActive: (id) => peers.isActive(id),
-    mayBeBlocked: (id) =>
-      peers.silentMs(id) < MAX_BLOCKING_RESTORE_MS && context.transport.isDown?.(id) !== true,
+    mayBeBlocked: (id) => peers.silentMs(id) < MAX_BLOCKING_RESTORE_MS && transport().isDown?.(id) !== true,
     compaction: {
       ...completeCompaction(compaction, stateMachine.inMemory),
       // A migration can move the state from memory to disk.

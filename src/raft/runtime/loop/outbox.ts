@@ -1,0 +1,121 @@
+// The only way out of a node: every message for a peer reaches the transport here.
+//
+//   the core's messages      held back if a later one may replace them → `mark` → omitted if redundant ─┐
+//   the runtime's messages   ───────────────────────────────────────────────────────────────────────────┴→ `stamp` → transport
+//
+// Which of the core's messages must wait for the disk is decided earlier, by the core and the Ready loop.
+
+import type { Message } from "../../../gen/eraftpb_pb.js";
+import { hasPendingConfChange } from "../../core/raft/membership/proposed-changes.js";
+import type { RawNode } from "../../core/raw-node.js";
+import type { NodeId } from "../../core/types.js";
+import type { HookList, MessageHooks } from "../message-hooks.js";
+import type { NodeContext } from "../node-context.js";
+import type { PeerTransport } from "../ports/transport.js";
+import { markDeferrable } from "../signals.js";
+import { Acknowledgements } from "./acknowledgements.js";
+import { CommitNotices } from "./commit-notices.js";
+import { SpareHeartbeats } from "./spare-heartbeats.js";
+
+export interface OutboxParts {
+  readonly node: RawNode;
+  readonly transport: Pick<PeerTransport, "send">;
+  readonly hooks: () => Pick<HookList, "mark" | "stamp">;
+  readonly tickIntervalMs: number;
+  /** Whether callers are waiting for entries to be applied on this node. */
+  readonly isAwaited: () => boolean;
+}
+
+export class Outbox implements MessageHooks {
+  readonly #acknowledgements = new Acknowledgements();
+  // Only leaders need the next two, so they are created when this node first leads.
+  #notices: CommitNotices | undefined;
+  #spareHeartbeats: SpareHeartbeats | undefined;
+  #halted = false;
+
+  constructor(
+    private readonly context: Pick<NodeContext, "clock" | "metrics" | "wake">,
+    private readonly parts: OutboxParts,
+  ) {}
+
+  /** Stamps messages and sends them at once. Parts call it for their own messages, such as a wake-up signal. */
+  readonly send = (messages: readonly Message[]): void => {
+    const { transport, hooks } = this.parts;
+    transport.send(hooks().stamp(messages));
+  };
+
+  /** Sends the `messages` of a Ready. A leader holds back those that later ones may make redundant. */
+  sendReady(messages: readonly Message[]): void {
+    if (messages.length === 0) return;
+    const isLeader = this.parts.node.raft.role.kind === "leader";
+    this.#sendFromCore(isLeader ? this.#holdBack(messages) : messages);
+  }
+
+  /** Sends the `persistedMessages` of a Ready that has become durable. */
+  sendPersisted(messages: readonly Message[]): void {
+    if (messages.length > 0 && !this.parts.isAwaited()) markDeferrable(messages);
+    this.#sendFromCore(messages);
+  }
+
+  /** The peers' responses decide what may be held back. */
+  arriving(message: Message): void {
+    this.#notices?.onReceived(message);
+    this.#spareHeartbeats?.onReceived(message);
+  }
+
+  /** Must be called before the core is fed new input. */
+  beginCycle(): void {
+    this.#notices?.beginCycle();
+  }
+
+  /** Must be called after the cycle's last Ready. */
+  endCycle(): void {
+    if (this.#notices !== undefined) this.#sendFromCore(this.#notices.endCycle());
+  }
+
+  /** Drops the core's messages from now on, including those that are held back. */
+  halt(): void {
+    this.#halted = true;
+    this.#notices?.halt();
+    this.#spareHeartbeats?.drop();
+  }
+
+  #sendFromCore(messages: readonly Message[]): void {
+    if (messages.length === 0 || this.#halted) return;
+    this.parts.hooks().mark(messages);
+    const needed = messages.filter(this.#acknowledgements.isNeeded);
+    this.context.metrics.count("messagesSent", needed.length);
+    if (needed.length > 0) this.send(needed);
+  }
+
+  /** Returns the messages that must be sent now. */
+  #holdBack(messages: readonly Message[]): readonly Message[] {
+    this.#notices ??= this.#makeNotices();
+    this.#spareHeartbeats ??= this.#makeSpareHeartbeats();
+    return this.#spareHeartbeats.hold(this.#notices.deferNotices(messages));
+  }
+
+  #makeNotices(): CommitNotices {
+    const { node } = this.parts;
+    return new CommitNotices({
+      clock: this.context.clock,
+      wake: () => this.context.wake(),
+      isUrgent: (to) => isChangingMembership(node) || isProbed(node, to),
+    });
+  }
+
+  #makeSpareHeartbeats(): SpareHeartbeats {
+    const { node, tickIntervalMs } = this.parts;
+    return new SpareHeartbeats(node, this.context.clock, tickIntervalMs, (held) => this.#sendFromCore(held));
+  }
+}
+
+/** A member that is being removed must be notified promptly, because the leader soon stops sending to it. */
+function isChangingMembership({ raft }: RawNode): boolean {
+  return raft.role.kind === "leader" && hasPendingConfChange(raft, raft.role);
+}
+
+/** Probing ends only with the response to an append, even an empty one. */
+function isProbed({ raft }: RawNode, id: NodeId): boolean {
+  return raft.tracker.get(id)?.state !== "Replicate";
+}
