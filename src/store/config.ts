@@ -108,8 +108,8 @@ export interface PlacementConfig {
   /** The interval between progress notifications on an idle etcd watch that requested them. 100 to 3,600,000; default 10,000. */
   readonly watchProgressIntervalMs?: number | undefined;
   /**
-   * Compacts old revisions automatically on every node, keeping at least the given retention: `{ retentionMs: 3_600_000 }` or `{
-   * retentionRevisions: 10_000 }`. Default: revisions are kept until the history limits are reached.
+   * Compacts old revisions on every node, but keeps at least `{ retentionMs }` or `{ retentionRevisions }`. Default: revisions are
+   * kept until the history limits are reached.
    */
   readonly autoCompaction?: AutoCompaction | undefined;
   /** When to compact the log, and how many entries to keep for slightly lagging nodes. Default 10,000 and 5,000. */

@@ -11,7 +11,7 @@ import {
   refusedWhileJoint,
 } from "./membership-change.js";
 
-/** A member of the target membership, as passed to `RaftNode.changeMembershipTo`. */
+/** A member of the target membership, as passed to `NodeInternals.changeMembershipTo`. */
 export interface TargetMember {
   readonly id: NodeId;
   /** Required for a new member. If absent or empty, an existing member keeps its address. */

@@ -29,7 +29,7 @@ export interface OpenSnapshot {
   readonly body: SnapshotReader;
 }
 
-/** Options for `RaftNode.openSnapshot`. */
+/** Options for `NodeInternals.openSnapshot`. */
 export interface OpenSnapshotOptions extends CallOptions {
   /** Takes a new snapshot first. By default the newest one is opened, and one is taken only if there is none. */
   readonly take?: boolean | undefined;
