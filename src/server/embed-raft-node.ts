@@ -10,9 +10,11 @@ import type { Logger } from "../util/logger.js";
 import { AddressLogger } from "./discovery/address-logger.js";
 import { type HostDiscovery, prepareDiscovery } from "./discovery/host-discovery.js";
 import { EMBED_OPTION_NAMES, type EmbedMachineOptions, type EmbedOptions } from "./embed-options.js";
-import type { EmbeddedNode, RaftGroup, RunningProcess } from "./embedded-node.js";
+import type { EmbeddedNode, RunningProcess } from "./embedded-node.js";
 import { metricsPage } from "./group/group-metrics.js";
-import { type MachineGroup, resolveMachine } from "./group/machine-group.js";
+import type { GroupPlan } from "./group/group-startup.js";
+import { chooseKind } from "./group/kinds/choose-kind.js";
+import type { MachineGroup } from "./group/machine-group.js";
 import { peerRoutes } from "./group/peer-routes.js";
 import { GROUP_ZERO } from "./group-zero.js";
 import { HostedGroups } from "./host/groups/hosted-groups.js";
@@ -77,7 +79,8 @@ export async function embedRaftNode<M extends StateMachine>(
       advertise: list.advertise,
       listen: plain.listen ?? list.advertise,
     });
-  const options = checkNodeOptions(resolveMachine(plain, given.logger) as EmbedOptions<M>);
+  const groupKind = chooseKind(plain as EmbedOptions<M>, given.logger);
+  const options = checkNodeOptions(plain as EmbedOptions<M>);
   const { id, members, gateway } = options;
   const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
   const isAdvertiseFromMembers = advertise !== options.advertise;
@@ -90,12 +93,11 @@ export async function embedRaftNode<M extends StateMachine>(
     const discover = list && (await prepareDiscovery(host, list.addresses));
     let discovery: HostDiscovery | undefined;
     // The application's `onOpen` may send commands, which must wait for the cluster.
-    const onOpen = (opened: RaftGroup<M>): void => {
+    const onStarted: GroupPlan<M>["onStarted"] = (opened, membership) => {
       addressLog?.follow(opened.node);
-      discovery = discover?.(opened);
-      options.onOpen?.(opened);
+      discovery = discover?.(opened, membership);
     };
-    const groups = new HostedGroups(host, () => ({ ...options, onOpen }));
+    const groups = new HostedGroups(host, () => ({ kind: groupKind, options, onStarted }));
     const { group, services, clientRoutes, memberRoutes } = await groups.open(GROUP_ZERO, { members });
     warnOfIgnoredMembers(members, group.node.membership, logger);
     host.network.identities.allOpen();

@@ -15,15 +15,3 @@ export interface ReplicaHandle {
   /** Only a database with leases has it. */
   readonly leases?: ReadonlyMap<string, LeaseSource> | undefined;
 }
-
-/** The property is a symbol, so that it cannot collide with one that an application adds to its replica. */
-const HANDLE = Symbol("replica handle");
-
-export function withHandle<Members extends object>(replica: Members, handle: ReplicaHandle): Members {
-  return { ...replica, [HANDLE]: handle };
-}
-
-/** Returns undefined for a group that runs no typed machine. */
-export function handleOf(group: object): ReplicaHandle | undefined {
-  return Reflect.get(group, HANDLE);
-}

@@ -9,13 +9,12 @@ import type { Routes } from "../../rpc/calls/routing.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { RaftGroup } from "../embedded-node.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
-import { membershipOptions } from "../group/group-context.js";
 import { senderChecks } from "../group/peer-routes.js";
-import { GROUP_ZERO } from "../group-zero.js";
 import { advertisedAddress } from "../process/addresses.js";
 import { joiningFile } from "../process/host-folder.js";
 import type { HostProcess } from "../process/host-process.js";
 import { lacksPeerCredentials } from "../security/access-options.js";
+import type { MembershipCallsOptions } from "../services/membership/membership-calls.js";
 import { requireReachable } from "../services/membership/reachability.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 import { Discovery } from "./discovery.js";
@@ -35,14 +34,15 @@ export interface HostDiscovery {
 export async function prepareDiscovery(
   host: HostProcess,
   addresses: readonly string[],
-): Promise<(group: RaftGroup<StateMachine>) => HostDiscovery> {
+): Promise<(group: RaftGroup<StateMachine>, membership: MembershipCallsOptions) => HostDiscovery> {
   const record = await openJoinRecord(host);
-  return (group) => hostDiscovery(host, group, addresses, record);
+  return (group, membership) => hostDiscovery(host, group, membership, addresses, record);
 }
 
 function hostDiscovery(
   host: HostProcess,
   group: RaftGroup<StateMachine>,
+  membership: MembershipCallsOptions,
   addresses: readonly string[],
   record: JoinRecord,
 ): HostDiscovery {
@@ -75,7 +75,7 @@ function hostDiscovery(
     );
   }
   const checks = new SenderChecks(senderChecks(host, true), network.received);
-  const reachability = { ...membershipOptions(GROUP_ZERO, host, group), clusterId: options.clusterId };
+  const reachability = { ...membership, clusterId: options.clusterId };
   return {
     routes: discoveryRoutes({
       node,

@@ -1,11 +1,10 @@
 // Stops the node of a group so that its next start has no acknowledged command to apply. That start may have edited handlers.
 
-import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { ProgressStatus } from "../../raft/core/status.js";
-import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
+import type { MachineTraits } from "./kinds/group-kind.js";
 import type { PoisonGuard } from "./poison/poison-guard.js";
 
 /** The groups of a process stop at the same time, so they share this timeout. */
@@ -17,7 +16,7 @@ export class CleanStop {
 
   constructor(
     private readonly node: RaftNode,
-    private readonly stateMachine: StateMachine,
+    private readonly traits: Pick<MachineTraits, "runsHandlers" | "hadUndeclaredNames">,
     private readonly guard: Pick<PoisonGuard, "hasReplayed">,
     private readonly clock: Clock,
   ) {}
@@ -25,7 +24,7 @@ export class CleanStop {
   /** Lets the followers learn what this leader has committed. If they are stopping too, no later leader tells them. */
   async informFollowers(timeoutMs: number): Promise<void> {
     const { node, clock } = this;
-    if (!this.#runsHandlers || !node.isLeader || node.internals.isIdle) return;
+    if (!this.traits.runsHandlers() || !node.isLeader || node.internals.isIdle) return;
     // Only the responses to heartbeats report what the followers know.
     node.internals.wake();
     const { commit } = node;
@@ -39,7 +38,11 @@ export class CleanStop {
   async prepare(timeoutMs: number): Promise<void> {
     const { node, clock } = this;
     this.#isPrepared = true;
-    if (!this.#runsHandlers || (node.internals.isIdle && node.applied === node.commit) || !this.#canAdvance)
+    if (
+      !this.traits.runsHandlers() ||
+      (node.internals.isIdle && node.applied === node.commit) ||
+      !this.#canAdvance
+    )
       return;
     const untilMs = clock.nowMs() + timeoutMs;
     // The replicas of an idle group know all commits.
@@ -65,10 +68,6 @@ export class CleanStop {
     while (!isDone() && this.#canAdvance && this.clock.nowMs() < untilMs) await delay(this.clock, POLL_MS);
   }
 
-  get #runsHandlers(): boolean {
-    return this.stateMachine.inMemory === true || this.stateMachine instanceof TypedStateMachine;
-  }
-
   get #canAdvance(): boolean {
     const { applied, commit, state, impairment, leaderId } = this.node.status();
     if (state !== "running" || impairment !== undefined) return false;
@@ -77,8 +76,6 @@ export class CleanStop {
 
   /** The data of an undeclared field may exist only as commands in the log, which a rollback must apply again. */
   get #mayHaveMisreadLog(): boolean {
-    const { stateMachine, guard } = this;
-    if (!(stateMachine instanceof TypedStateMachine && stateMachine.inMemory)) return false;
-    return guard.hasReplayed && stateMachine.hadUndeclaredNames;
+    return this.guard.hasReplayed && this.traits.hadUndeclaredNames();
   }
 }

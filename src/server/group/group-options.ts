@@ -2,15 +2,11 @@
 
 import type { ConnectRouter } from "@connectrpc/connect";
 import type { Forwarding } from "../../raft/routing/leader-router.js";
-import type { LocalClient } from "../../raft/routing/local-client.js";
 import type { CallBudgetLimits } from "../../raft/routing/request.js";
 import type { ComparisonOptions, NodeLimits, RaftOptions } from "../../raft/runtime/options.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
 import type { EmbedContext, RaftGroup } from "../embedded-node.js";
-import type { DatabaseMonitor } from "../monitoring/database-monitor.js";
-import type { ClusterIdentity } from "../process/peers/cluster-identity.js";
-import type { PeerReports } from "../process/peers/peer-reports.js";
 import type { StoreRules } from "../security/access.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 
@@ -75,15 +71,7 @@ export interface SoleGroupOptions<M extends StateMachine> {
     | undefined;
 }
 
-/** All options that are needed to open a group. */
-export interface GroupSettings<M extends StateMachine> extends GroupOptions<M>, SoleGroupOptions<M> {
-  /** Adds the typed API to the group, before `onOpen` and `routes` see it. */
-  readonly extend?: ((group: RaftGroup<M>, client: LocalClient, cluster: ClusterView) => void) | undefined;
-}
-
-/** What a process knows about the others. */
-export interface ClusterView {
-  readonly peerReports: PeerReports;
-  readonly identity: Pick<ClusterIdentity, "wasRecovered" | "folders">;
-  readonly machines: { readonly databases: Pick<DatabaseMonitor, "hasRunOn"> };
-}
+/** The options that apply to a group of any kind. */
+export interface GroupSettings<M extends StateMachine>
+  extends Omit<GroupOptions<M>, "stateMachine">,
+    SoleGroupOptions<M> {}

@@ -5,13 +5,23 @@ import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { Cleanup } from "../../util/cleanup.js";
 import type { Logger } from "../../util/logger.js";
+import type { RaftGroup } from "../embedded-node.js";
 import type { HostProcess } from "../process/host-process.js";
+import type { MembershipCallsOptions } from "../services/membership/membership-calls.js";
 import type { GroupSettings } from "./group-options.js";
+import type { GroupKind } from "./kinds/group-kind.js";
 
-export interface GroupStartup<M extends StateMachine> {
+/** What a process needs to open a group. */
+export interface GroupPlan<M extends StateMachine> {
+  readonly kind: GroupKind<M>;
+  readonly options: GroupSettings<M>;
+  /** Called once the node runs, before the application's `onOpen`. */
+  readonly onStarted?: (group: RaftGroup<M>, membership: MembershipCallsOptions) => void;
+}
+
+export interface GroupStartup<M extends StateMachine> extends GroupPlan<M> {
   readonly id: GroupId;
   readonly host: HostProcess;
-  readonly options: GroupSettings<M>;
   readonly begin: GroupBootstrap;
   readonly logger: Logger;
   /** Each step registers its cleanup here. Running it does not affect other groups. */

@@ -151,7 +151,9 @@ export interface GivenHostOptions {
 
 /** The group options that are validated here. */
 export interface GivenGroupOptions {
-  readonly stateMachine: unknown;
+  /** It takes the place of `stateMachine`, and its kind of group validates it. */
+  readonly machine?: unknown;
+  readonly stateMachine?: unknown;
   readonly stateDir?: string | undefined;
   readonly forwarding?: string | undefined;
   readonly callBudget?: Readonly<Partial<Record<string, number>>> | undefined;
@@ -232,8 +234,8 @@ export function checkHostOptions<O extends GivenHostOptions>(options: O): Checke
 
 /** @throws RaftNodeError `invalidArgument` naming the option */
 export function checkGroupOptions(options: GivenGroupOptions): void {
-  const { stateMachine, stateDir = "state", forwarding, callBudget = {}, raft } = options;
-  if (typeof stateMachine !== "function") {
+  const { machine, stateMachine, stateDir = "state", forwarding, callBudget = {}, raft } = options;
+  if (machine === undefined && typeof stateMachine !== "function") {
     throw invalid(
       "stateMachine must be a function that returns a state machine, as in () => new MemoryStateMachine(new " +
         `Counter()), got ${shown(stateMachine)}`,

@@ -7,7 +7,6 @@ import { NEWEST_FORMAT } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
 import type { ReplicaViews } from "../../machine/replica/local-views.js";
 import { type DatabaseMethods, type Replica, routedReplica } from "../../machine/replica/replica.js";
-import { handleOf } from "../../machine/replica/replica-handle.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
 import type { TableScanner } from "../../machine/replica/table-scan.js";
 import type { CommandOptions } from "../../machine/sending/command-sender.js";
@@ -50,7 +49,7 @@ export class TestReplica<M extends Machine = Machine> extends TypedTestNode<M> i
   constructor(process: NodeProcess, raft: RaftNode, machine: TypedStateMachine<M["types"]>, next: Machine) {
     super(process, raft, machine);
     this.#process = process;
-    const replica = routedReplica<M["types"]>(machine, portOf(process, raft), process.client);
+    const { replica, handle } = routedReplica<M["types"]>(machine, portOf(process, raft), process.client);
     this.commands = {
       ...unavailable(next.commands, "proposalDropped"),
       ...advancingTime(observed(replica.commands, process.world), process),
@@ -64,7 +63,7 @@ export class TestReplica<M extends Machine = Machine> extends TypedTestNode<M> i
     this.scan = (table, options) => process.call(() => replica.scan(table, options));
     const views = testViews(Object(replica.views), next.storage.database?.views?.keys() ?? [], process);
     if (Object.keys(views).length > 0) Object.assign(this, { views });
-    const sources = handleOf(replica)?.leases?.values() ?? [];
+    const sources = handle.leases?.values() ?? [];
     const leases = testLeases(sources, next.storage.database?.leases?.keys() ?? [], process);
     if (Object.keys(leases).length > 0) Object.assign(this, { leases });
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));

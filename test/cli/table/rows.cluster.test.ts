@@ -4,15 +4,15 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { TableService, WriteRowsRequestSchema } from "../../../src/gen/service_pb.js";
 import { defineDatabase, type Machine, type MachineGroup, table } from "../../../src/index.js";
+import { DatabaseEngine } from "../../../src/machine/database/database-engine.js";
 import { parseBatch } from "../../../src/machine/database/operator/parse-batch.js";
 import { DATABASE_VERSION } from "../../../src/machine/formats.js";
 import { encodeCommand } from "../../../src/machine/ledger/entry-format.js";
-import { handleOf } from "../../../src/machine/replica/replica-handle.js";
 import { encodeKey, type TableKey } from "../../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
@@ -398,10 +398,12 @@ test("an index that is being built gets the rows that are written meanwhile", as
   const batch = parseBatch(create(WriteRowsRequestSchema, { table: "jobs", rows: changes, replace: true }));
   // The write is proposed while the first batch of the build is being applied, so it is ahead of the remaining ones. A call over
   // the network could arrive after the last.
+  const connect = vi.spyOn(DatabaseEngine.prototype, "connect");
+  onTestFinished(() => connect.mockRestore());
   const writeDuringBuild = (replica: MachineGroup<typeof machine>) =>
     new Promise((resolve) => {
       const database = replica.stateMachine.database ?? expect.fail();
-      const sender = handleOf(replica)?.batches ?? expect.fail();
+      const sender = connect.mock.results.at(-1)?.value.batches ?? expect.fail();
       const cancel = database.watch(() => {
         if ((database.catalog.indexes[0]?.cursor.rows ?? 0) === 0) return;
         cancel();

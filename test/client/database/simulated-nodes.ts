@@ -13,7 +13,6 @@ import type { ClusterTransportOptions } from "../../../src/client/cluster/option
 import { remoteDatabase } from "../../../src/client/database/remote-database.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import type { ExposeConfig, Machine } from "../../../src/index.js";
-import { withHandle } from "../../../src/machine/replica/replica-handle.js";
 import { ViewStreams } from "../../../src/machine/replica/view-streams.js";
 import type { Forwarding } from "../../../src/raft/routing/leader-router.js";
 import { LocalClient } from "../../../src/raft/routing/local-client.js";
@@ -159,10 +158,8 @@ function serve(replica: TestReplica<typeof machine>, options: NodeOptions, link:
       read: (reader, call) => client.read(reader, call),
     });
   const routes = databaseRoutes({
-    replica: withHandle(
-      { ...replica, ...common, calls, stateMachine, groupId: 0n, tokens: () => undefined },
-      { textQueries: new Map(), views },
-    ),
+    replica: { ...replica, ...common, calls, stateMachine, groupId: 0n, tokens: () => undefined },
+    handle: { textQueries: new Map(), views },
     exposure: checkExposure({ ...expose, ...options.expose?.(Number(node.id)) }, machine),
     folders: () => ({ asOf: 0n, folders: new Map([[1n, { id: "folder", term: 1n }]]) }),
     maxInputBytes: 1_000,

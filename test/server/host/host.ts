@@ -2,7 +2,8 @@
 
 import { onTestFinished } from "vitest";
 import type { EmbedOptions } from "../../../src/server/embed-options.js";
-import type { GroupSettings } from "../../../src/server/group/group-options.js";
+import type { GroupOptions } from "../../../src/server/group/group-options.js";
+import { bytesKind } from "../../../src/server/group/kinds/bytes-kind.js";
 import { HostedGroups } from "../../../src/server/host/groups/hosted-groups.js";
 import type { CheckedHostOptions } from "../../../src/server/process/host-options.js";
 import { prepareProcess } from "../../../src/server/process/host-process.js";
@@ -21,12 +22,12 @@ export function begin(members = [SELF]) {
 
 export async function start(
   dataDir = temporaryFolder(),
-  change: Partial<GroupSettings<TextStateMachine>> = {},
+  change: Partial<GroupOptions<TextStateMachine>> = {},
   within = (openAll: () => Promise<void>) => openAll(),
   ofHost: Partial<CheckedHostOptions> = {},
 ) {
   const machines: TextStateMachine[] = [];
-  const settings: GroupSettings<TextStateMachine> = {
+  const settings: GroupOptions<TextStateMachine> = {
     stateMachine: () => {
       const commandFormats = { newest: 1, allowed: 1, allow: () => Buffer.alloc(0) };
       const machine = Object.assign(new TextStateMachine(), { commandFormats });
@@ -41,7 +42,7 @@ export async function start(
     { ...options, ...ofHost },
     { hasPeers: true, manyGroups: true },
     async (prepared) => {
-      const hosted = new HostedGroups(prepared, () => settings);
+      const hosted = new HostedGroups(prepared, () => ({ kind: bytesKind(settings), options: settings }));
       await within(() => hosted.openAll());
       return { host: prepared, groups: hosted };
     },

@@ -5,8 +5,6 @@
 import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
 import { EntryStanding } from "../../../gen/service_pb.js";
 import { RuntimeLimitExceeded, WrongRelease } from "../../../machine/errors.js";
-import { SKIPPED_OUTCOME } from "../../../machine/ledger/entry-format.js";
-import { TypedStateMachine } from "../../../machine/typed-state-machine.js";
 import { withJson } from "../../../raft/core/json-view.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import { type GroupId, type LogIndex, maxOf } from "../../../raft/core/types.js";
@@ -22,6 +20,7 @@ import type { Logger } from "../../../util/logger.js";
 import { SerialQueue } from "../../../util/serial-queue.js";
 import { Wakeup } from "../../../util/wakeup.js";
 import type { SkipAudit, SkippingReplica } from "../../services/skip-entry.js";
+import type { MachineTraits } from "../kinds/group-kind.js";
 import { AppliedMark } from "./applied-mark.js";
 import { type IndexSpan, poisonOf, ReplayMarker } from "./replay-marker.js";
 import { type SkipRecord, SkipRecords } from "./skip-records.js";
@@ -38,6 +37,7 @@ export interface PoisonGuardParts {
   readonly log: Pick<DurableLog, "storage">;
   readonly snapshots: Pick<SnapshotStore, "latest">;
   readonly stateMachine: StateMachine;
+  readonly traits: Pick<MachineTraits, "resultOfSkipped">;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -157,9 +157,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 
   resultOfSkipped(index: LogIndex): Uint8Array | undefined {
-    const hasOutcome =
-      this.#stateOf(index) === "skipped" && this.parts.stateMachine instanceof TypedStateMachine;
-    return hasOutcome ? Buffer.from(SKIPPED_OUTCOME) : undefined;
+    return this.#stateOf(index) === "skipped" ? this.parts.traits.resultOfSkipped() : undefined;
   }
 
   cannotApply(index: LogIndex): boolean {

@@ -9,7 +9,7 @@ import type {
   RenewDatabaseLeaseResponseSchema,
 } from "../../../gen/service_pb.js";
 import { locate } from "../../../machine/database/lease-rows.js";
-import { handleOf } from "../../../machine/replica/replica-handle.js";
+import type { ReplicaHandle } from "../../../machine/replica/replica-handle.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
 import { type LeaseId, MAX_BATCH_LEASES } from "../../../protocol/leases/lease-id.js";
 import type { LeaseSource } from "../../../protocol/leases/lease-source.js";
@@ -22,7 +22,7 @@ import { remoteInput } from "./remote-input.js";
 import { handlerFailed, notExposed, rejectionText } from "./remote-output.js";
 
 interface LeaseParts {
-  readonly replica: object;
+  readonly handle: Pick<ReplicaHandle, "leases">;
   readonly exposure: Exposure;
   readonly authorizer: Authorizer | undefined;
 }
@@ -78,8 +78,8 @@ export class ExposedLeases {
   }
 
   #sourceOf(name: string): LeaseSource {
-    const { replica, exposure } = this.parts;
-    const source = handleOf(replica)?.leases?.get(name);
+    const { handle, exposure } = this.parts;
+    const source = handle.leases?.get(name);
     if (source === undefined || !exposure.leases.has(name)) throw notExposed("leases", name);
     return source;
   }

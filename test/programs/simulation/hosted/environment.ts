@@ -10,7 +10,7 @@ type DataDir = HostedProcess;
 export function openGroup(
   { options }: { readonly options: { readonly dataDir: DataDir } },
   id: bigint,
-  _settings: unknown,
+  _plan: unknown,
   begin: GroupBootstrap,
 ): Promise<OpenReplica> {
   return options.dataDir.replicaOf(id).open(begin);

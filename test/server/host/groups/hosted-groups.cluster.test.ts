@@ -13,7 +13,7 @@ import { GroupLog } from "../../../../src/raft/storage/group-log.js";
 import { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { SnapshotSpace } from "../../../../src/raft/storage/snapshots/snapshot-space.js";
-import type { GroupSettings } from "../../../../src/server/group/group-options.js";
+import type { GroupOptions } from "../../../../src/server/group/group-options.js";
 import type { GroupView } from "../../../../src/server/host/groups/group-view.js";
 import { hostMetrics, hostMetricsPage } from "../../../../src/server/host/monitoring/host-metrics.js";
 import { hostStatus } from "../../../../src/server/host/monitoring/host-pages.js";
@@ -88,7 +88,7 @@ test("all groups share one disk space budget for snapshots", async () => {
 });
 
 test("a group accepts its initial state in any form, and uses its settings", async () => {
-  const settings: Partial<GroupSettings<TextStateMachine>> = {
+  const settings: Partial<GroupOptions<TextStateMachine>> = {
     tickIntervalMs: 700,
     leaseReads: true,
     stateDir: "words",

@@ -102,6 +102,7 @@ test("a call ends at its deadline, and its memory counts until the hook has retu
   const memory = budgetOf(2 ** 28);
   const routes = databaseRoutes({
     replica,
+    handle: { textQueries: new Map() },
     exposure: checkExposure({ ...expose, authorize }, shop),
     folders: () => ({ asOf: 0n, folders: new Map() }),
     maxInputBytes: 2 ** 20,

@@ -194,7 +194,15 @@ test("feeds with the same view hold one copy of a change between them", async ()
   };
   const exposure = checkExposure(expose, shop);
   const folders = () => ({ asOf: 0n, folders: new Map() });
-  const routes = databaseRoutes({ replica, exposure, folders, maxInputBytes: 1_000, clock: systemClock });
+  const handle = { textQueries: new Map() };
+  const routes = databaseRoutes({
+    replica,
+    handle,
+    exposure,
+    folders,
+    maxInputBytes: 1_000,
+    clock: systemClock,
+  });
   const client = createClient(
     DatabaseService,
     createRouterTransport(routes, { router: { interceptors: [holding] } }),

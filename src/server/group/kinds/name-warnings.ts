@@ -1,9 +1,9 @@
 // Warns of commands and queries whose names collide with methods that JavaScript gives to every object.
 
-import type { Machine } from "../../machine/machine.js";
-import { CONVERSIONS, IMPLICIT_METHODS, isReservedName } from "../../protocol/typed/reserved-names.js";
-import type { Logger } from "../../util/logger.js";
-import type { Exposure } from "../services/exposed/exposure.js";
+import type { Machine } from "../../../machine/machine.js";
+import { CONVERSIONS, IMPLICIT_METHODS, isReservedName } from "../../../protocol/typed/reserved-names.js";
+import type { Logger } from "../../../util/logger.js";
+import type { Exposure } from "../../services/exposed/exposure.js";
 
 export function warnOfCollidingNames(machine: Machine, exposure: Exposure | undefined, logger: Logger): void {
   const warn = (names: readonly string[], problem: string): void => {

@@ -1,11 +1,11 @@
 // Finds out how a new group may begin on a node whose database has `previous`. The other members may still run only the earlier
 // machine, or may already have deleted it.
 
-import type { Beginning } from "../../machine/sending/replica-port.js";
-import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { RaftGroup } from "../embedded-node.js";
-import type { DatabaseMonitor } from "../monitoring/database-monitor.js";
-import { lacksPrevious } from "../services/command-formats.js";
+import type { Beginning } from "../../../machine/sending/replica-port.js";
+import type { TypedStateMachine } from "../../../machine/typed-state-machine.js";
+import type { RaftGroup } from "../../embedded-node.js";
+import type { DatabaseMonitor } from "../../monitoring/database-monitor.js";
+import { lacksPrevious } from "../../services/command-formats.js";
 
 export async function surveyBeginning(
   { formats, stateMachine: { machine } }: Pick<RaftGroup<TypedStateMachine>, "formats" | "stateMachine">,
