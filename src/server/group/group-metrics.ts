@@ -13,7 +13,7 @@ import type { GroupSettings } from "./group-options.js";
 import type { GroupStorage } from "./open-storage.js";
 
 export function metricsOf<M extends StateMachine>(
-  { network, dialer, eventLoopDelay, openFiles, certificates }: HostProcess,
+  { network, dialer, monitors, certificates }: HostProcess,
   { log }: GroupStorage<M>,
   node: RaftNode,
 ): () => EmbedMetricsView {
@@ -22,15 +22,15 @@ export function metricsOf<M extends StateMachine>(
       node: node.metrics,
       ...networkMetrics({ network, dialer }, network.transport.members),
       log: log.stats(),
-      eventLoopDelay: eventLoopDelay.view(),
-      openFiles: openFiles.view,
+      eventLoopDelay: monitors.eventLoopDelay.view(),
+      openFiles: monitors.openFiles.view,
       certificates: certificates?.expiry,
     });
 }
 
 /** Returns the function that renders `/metrics` for a process with a single group. */
 export function metricsPage<M extends StateMachine>(
-  { access, callMemory, machines, routeMetrics, version, options }: HostProcess,
+  { access, callMemory, monitors, version, options }: HostProcess,
   { prometheus }: GroupSettings<M>,
   context: EmbedContext<M>,
   writeDiscovery: ((text: PrometheusText) => void) | undefined,
@@ -40,8 +40,8 @@ export function metricsPage<M extends StateMachine>(
   const own = prometheus?.(stateMachine, context);
   const more = (text: PrometheusText): void => {
     access.writeMetrics(text);
-    machines.writeMetrics(text);
-    routeMetrics.writeMetrics(text);
+    monitors.machines.writeMetrics(text);
+    monitors.routeMetrics.writeMetrics(text);
     writeEvictions(text, callMemory);
     writeDiscovery?.(text);
     own?.(text);

@@ -16,6 +16,7 @@ import type { HostNetwork } from "./peers/host-network.js";
 
 interface LimitedProcess {
   readonly options: ListeningOptions;
+  readonly kind: { readonly listedAddresses: () => readonly string[] };
   readonly logger: Logger;
   readonly certificates: NodeCertificates | undefined;
   readonly access: NodeAccess;
@@ -32,6 +33,7 @@ const QUESTION_TIMEOUT_MS = 2_000;
  */
 export function limitToExposed({
   options,
+  kind,
   logger,
   certificates,
   access,
@@ -58,7 +60,7 @@ export function limitToExposed({
   access.limitGuests({
     localToken: token,
     addresses: () =>
-      [...network.transport.members.values(), ...access.listedAddresses()].filter(
+      [...network.transport.members.values(), ...kind.listedAddresses()].filter(
         (address) => address !== "" && !isSameAddress(address, own),
       ),
     // A member that has just restarted must not wait for the backoff.

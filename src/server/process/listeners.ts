@@ -9,10 +9,10 @@ import {
   listenHttp1,
   listenHttp2,
 } from "../../raft/transport/listeners.js";
+import type { CallGuard } from "../../rpc/calls/call-guard.js";
 import type { NodeHandler } from "../../rpc/calls/node-handler.js";
 import type { Routes } from "../../rpc/calls/routing.js";
-import type { HostAndPort } from "../../rpc/dialing/address.js";
-import { readAddress } from "../../rpc/dialing/address.js";
+import { type HostAndPort, readAddress } from "../../rpc/dialing/address.js";
 import type { Http1Listener } from "../../rpc/listeners/http1-server.js";
 import type { Http2Listener } from "../../rpc/listeners/http2-server.js";
 import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
@@ -22,6 +22,7 @@ import { probesOnly } from "../http/operator-http.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";
 import { adapterOptions, GROUP_SERVICES } from "../mount/adapter-options.js";
 import { MountedRoutes } from "../mount/mounted-routes.js";
+import type { CallChecks } from "../security/access.js";
 import { originPolicy } from "../security/allowed-origins.js";
 import { peerTls } from "../security/node-certificates.js";
 import type { Certificates, ServerTls } from "../security/tls.js";
@@ -44,6 +45,7 @@ export interface ListenerServices {
   readonly gateway?: GatewayPaths | undefined;
   /** Static files for browsers, served only on `http`. */
   readonly files?: WebFiles | undefined;
+  readonly isHiddenWithoutToken?: CallChecks["isHiddenWithoutToken"];
 }
 
 export type HostListeners = Pick<
@@ -53,7 +55,7 @@ export type HostListeners = Pick<
 
 /** @throws ListenError */
 export async function openListeners(
-  { options, logger, certificates, access, callMemory, cleanup }: HostProcess,
+  { options, logger, certificates, access, identity, callMemory, cleanup }: HostProcess,
   {
     routes,
     routesOfGroup,
@@ -63,6 +65,7 @@ export async function openListeners(
     otherProbes,
     gateway,
     files,
+    isHiddenWithoutToken,
   }: ListenerServices,
 ): Promise<HostListeners> {
   const listeners: (Http1Listener | Http2Listener)[] = [];
@@ -81,11 +84,17 @@ export async function openListeners(
     warnOfLoopback(logger, option, options[option] ?? listener.address, listener.address);
     return listener.address;
   };
+  const checks: CallChecks = {
+    requireCluster: (expected, method) => identity.require(expected, method),
+    isHiddenWithoutToken,
+  };
+  const guard: CallGuard = (call, requestBytes) => access.guard(call, requestBytes, checks);
+  const clientGuard: CallGuard = (call, requestBytes) => access.clientGuard(call, requestBytes, checks);
   const common = {
     logger,
     limits: options.transportLimits,
     budget: callMemory,
-    guard: access.guard,
+    guard,
     shutdownGraceMs: shutdownGraceMs(options),
     fallback: pages,
   };
@@ -97,7 +106,7 @@ export async function openListeners(
     ));
   const forClients = {
     ...common,
-    guard: access.clientGuard,
+    guard: clientGuard,
     allowsOrigin: originPolicy(options.allowedOrigins),
     routes: clientRoutes,
     routesOfGroup: clientRoutesOfGroup,
@@ -120,7 +129,7 @@ export async function openListeners(
   const mounted = new MountedRoutes({
     routes,
     routesOfGroup,
-    guard: access.guard,
+    guard,
     tls: options.tls && peerTls(options.tls),
     maxBytes,
   });

@@ -6,7 +6,7 @@ import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import { bytesKind } from "../../../src/server/group/kinds/bytes-kind.js";
 import { HostedGroups } from "../../../src/server/host/groups/hosted-groups.js";
 import type { CheckedHostOptions } from "../../../src/server/process/host-options.js";
-import { prepareProcess } from "../../../src/server/process/host-process.js";
+import { openProcess } from "../../../src/server/process/host-process.js";
 import { checkHostOptions } from "../../../src/server/process/node-options.js";
 import { ANY_PORT, startWords } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -38,9 +38,9 @@ export async function start(
     ...change,
   };
   const options = checkHostOptions({ dataDir, id: 1, clusterId: "hosted", listen: "127.0.0.1:0" });
-  const { host, groups } = await prepareProcess(
+  const { host, groups } = await openProcess(
     { ...options, ...ofHost },
-    { hasPeers: true, manyGroups: true },
+    { hasPeers: true, manyGroups: true, listedAddresses: () => [], groupZero: () => undefined },
     async (prepared) => {
       const hosted = new HostedGroups(prepared, () => ({ kind: bytesKind(settings), options: settings }));
       await within(() => hosted.openAll());

@@ -33,9 +33,9 @@ afterEach(() => {
 test("snapshots leave the configured disk space for the log and for commands", async () => {
   const log = { freeBytes: async () => 1_000_000, space: { reserveBytes: 100_000, minFreeBytes: 300_000 } };
   const { host } = await start(undefined, {}, undefined, { log });
-  await host.snapshotSpace.check("body", 900_000);
-  await expect(host.snapshotSpace.check("body", 900_001)).rejects.toMatchObject({ code: "noSpace" });
-  expect(await host.snapshotSpace.bytesForCommands()).toBe(200_000 + BYTES_BETWEEN_CHECKS);
+  await host.shared.snapshotSpace.check("body", 900_000);
+  await expect(host.shared.snapshotSpace.check("body", 900_001)).rejects.toMatchObject({ code: "noSpace" });
+  expect(await host.shared.snapshotSpace.bytesForCommands()).toBe(200_000 + BYTES_BETWEEN_CHECKS);
 });
 
 test.each([
@@ -273,6 +273,6 @@ test("a group is not ready while its process's disk rejects writes", async () =>
   const { services } = await groups.open(7n, begin([SELF, OTHER]));
   const disk = async () => (await services().readiness.check()).checks.find(({ name }) => name === "disk");
   expect(await disk()).toMatchObject({ ok: true });
-  vi.spyOn(host.diskProbe, "probe").mockRejectedValue(new Error("EIO"));
+  vi.spyOn(host.monitors.diskProbe, "probe").mockRejectedValue(new Error("EIO"));
   expect(await disk()).toMatchObject({ ok: false, detail: "EIO" });
 });

@@ -12,8 +12,7 @@ import { systemClock } from "../../../util/system-clock.js";
 import type { RaftGroup } from "../../embedded-node.js";
 import { roleOf } from "../../group-zero.js";
 import type { HostProcess } from "../../process/host-process.js";
-import type { PeerReports } from "../../process/peers/peer-reports.js";
-import { memberReport } from "../../process/peers/peer-reports.js";
+import { memberReport, type PeerReports } from "../../process/peers/peer-reports.js";
 import type { MachineGroupOptions } from "../machine-group.js";
 import { surveyBeginning } from "./new-database.js";
 
@@ -22,7 +21,7 @@ const RANDOM_STEPS = 2 ** 32;
 export function replicaServices(
   group: RaftGroup<TypedStateMachine>,
   { callBudget, forwarding }: MachineGroupOptions,
-  { peerReports, identity, machines }: HostProcess,
+  { shared, identity, monitors }: HostProcess,
 ): ReplicaServices {
   return {
     node: group.node,
@@ -37,8 +36,10 @@ export function replicaServices(
       (error.code === "notLeader" && forwarding === "refuse") ||
       (error.code === "nodeStopped" && group.calls.isDraining && !(error instanceof LeaderError)),
     surveyMembers: () =>
-      roleOf(group.groupId).definesCluster ? surveyMembers(group) : surveyProcesses(group, peerReports),
-    surveyBeginning: () => surveyBeginning(group, machines.databases),
+      roleOf(group.groupId).definesCluster
+        ? surveyMembers(group)
+        : surveyProcesses(group, shared.peerReports),
+    surveyBeginning: () => surveyBeginning(group, monitors.machines.databases),
     wasRecovered: () => identity.wasRecovered,
   };
 }

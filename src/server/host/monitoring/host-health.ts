@@ -14,6 +14,7 @@ import { ShuttingDown } from "../../../raft/routing/errors.js";
 import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import { unknownGroup } from "../../../raft/transport/group-routing.js";
 import { parseGroupId } from "../../../raft/transport/headers.js";
+import type { GuardInput } from "../../../rpc/calls/call-guard.js";
 import type { Routes } from "../../../rpc/calls/routing.js";
 import { GROUP_HEADER } from "../../../rpc/wire/headers.js";
 import { onAbortOf } from "../../../util/shared-signal.js";
@@ -40,7 +41,7 @@ const ABSENT: HealthReport = { status: HealthCheckResponse_ServingStatus.SERVICE
  * @param closing ends the watches
  */
 export function hostHealthRoutes(
-  { access, clock, options }: HostProcess,
+  { clock, options }: HostProcess,
   readiness: ReadinessReports,
   groups: Pick<HostedGroups<StateMachine>, "find" | "findForCall">,
   closing: AbortSignal,
@@ -63,11 +64,7 @@ export function hostHealthRoutes(
   }
   const maxWatches = maxHealthWatches(options);
   const own = healthService({ readiness, calls: { stream }, clock, services: () => BUILT_IN, maxWatches });
-  const hasGroupZero = (): boolean => groups.find(GROUP_ZERO)?.open !== undefined;
   const isInGroupZero = (): boolean => groups.find(GROUP_ZERO)?.open?.started.node.isMember === true;
-  // gRPC avoids a node that refuses its health check, but uses one that has none. That check does not get the tokens of calls.
-  access.isHiddenWithoutToken = ({ method, namesGroup }) =>
-    method === Health.method.watch && namesGroup !== true && !hasGroupZero();
 
   /** Returns undefined if the named group is not open here. */
   const find = (id: GroupId | undefined, reportsGroupZero: boolean): HealthService | undefined =>
@@ -83,7 +80,7 @@ export function hostHealthRoutes(
     service: string,
     signal: AbortSignal,
   ): AsyncGenerator<HealthReport> {
-    const current = (): HealthService | undefined => find(id, hasGroupZero());
+    const current = (): HealthService | undefined => find(id, hasGroupZero(groups));
     let last: HealthReport | undefined;
     while (!signal.aborted) {
       const source = current();
@@ -102,6 +99,18 @@ export function hostHealthRoutes(
       list: (request, context) => select(context).list(request, context),
       watch: ({ service }, context) => stream(context, (signal) => watch(groupOf(context), service, signal)),
     });
+}
+
+/** gRPC avoids a node that refuses its health check, but uses one that has none. That check does not get the tokens of calls. */
+export function isHiddenHealthWatch(
+  { method, namesGroup }: GuardInput,
+  groups: Pick<HostedGroups<StateMachine>, "find">,
+): boolean {
+  return method === Health.method.watch && namesGroup !== true && !hasGroupZero(groups);
+}
+
+function hasGroupZero(groups: Pick<HostedGroups<StateMachine>, "find">): boolean {
+  return groups.find(GROUP_ZERO)?.open !== undefined;
 }
 
 /** Returns undefined if the call names no group. Routing has already refused an invalid id. */

@@ -40,20 +40,20 @@ export interface HostMetricsView extends ProcessMetricsView {
 }
 
 export function hostMetrics(
-  { network, logs, dialer, eventLoopDelay, openFiles, certificates, groupTotals }: HostProcess,
+  { network, logs, dialer, monitors, certificates }: HostProcess,
   groups: readonly GroupView[],
   directory: Pick<Directory, "peers">,
 ): HostMetricsView {
   return withJson({
     groups: countGroups(groups),
-    nodes: groupTotals.view(),
+    nodes: monitors.groupTotals.view(),
     ...networkMetrics(
       { network, dialer },
       new Map(directory.peers().map(({ id, address }) => [id, address])),
     ),
     log: logs.stats(),
-    eventLoopDelay: eventLoopDelay.view(),
-    openFiles: openFiles.view,
+    eventLoopDelay: monitors.eventLoopDelay.view(),
+    openFiles: monitors.openFiles.view,
     certificates: certificates?.expiry,
   });
 }
@@ -80,7 +80,7 @@ export function hostMetricsPage(
   directory: Pick<Directory, "peers">,
   isRunning: boolean,
 ): string {
-  const { access, callMemory, machines, routeMetrics, logs, network, version } = host;
+  const { access, callMemory, monitors, logs, network, version } = host;
   const metrics = hostMetrics(host, views, directory);
   const { nodes, log, groups } = metrics;
   const { running, opening, failed, removed, led, withoutLeader, asleep, impaired } = groups;
@@ -110,8 +110,8 @@ export function hostMetricsPage(
       network.transport.oneWayPeers.length,
     );
     access.writeMetrics(text);
-    machines.writeMetrics(text);
-    routeMetrics.writeMetrics(text);
+    monitors.machines.writeMetrics(text);
+    monitors.routeMetrics.writeMetrics(text);
     writeEvictions(text, callMemory);
   };
   const { quotaBytes } = log.limits;

@@ -37,7 +37,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
     version,
     incarnation,
     typedMachineFormat: NEWEST_FORMAT,
-    ...host.machines.versions("led"),
+    ...host.monitors.machines.versions("led"),
     nowMs: BigInt(Date.now()),
     outOfSpace: log.space !== "ok",
     usage: usageOf({ log, certificates: certificates?.expiry }),

@@ -455,10 +455,10 @@ test("a host's metrics are the sum over its groups, including closed ones", asyn
     }
     return { metrics: own.view() };
   });
-  for (const group of groups) host.groupTotals.add(group);
+  for (const group of groups) host.monitors.groupTotals.add(group);
   expect(hostMetrics(host, [], { peers: () => [] }).nodes).toEqual(all.view());
   for (const group of groups) {
-    host.groupTotals.close(group);
+    host.monitors.groupTotals.close(group);
     expect(hostMetrics(host, [], { peers: () => [] }).nodes).toEqual(all.view());
   }
 });

@@ -111,7 +111,7 @@ test("a host reports why it is not ready, and whether it is alive", async () => 
   space.mockReturnValue("exhausted");
   expect(await reasons()).toEqual(["space: log space: exhausted"]);
   space.mockRestore();
-  const probe = vi.spyOn(host.diskProbe, "probe").mockRejectedValue(INJECTED);
+  const probe = vi.spyOn(host.monitors.diskProbe, "probe").mockRejectedValue(INJECTED);
   expect(await reasons()).toEqual(["disk: injected failure"]);
   probe.mockRestore();
   const opening = vi.spyOn(groups, "isOpening", "get").mockReturnValue(true);
