@@ -23,11 +23,9 @@ export function embedRaftNode<M extends Machine>(
   options: EmbedMachineOptions<M> | WithAddresses<EmbedMachineOptions<M>>,
 ): Promise<EmbeddedReplica<M>>;
 /**
- * Starts a node with a state machine that works on bytes. If it fails, nothing is left open, and the error's message is written
- * for operators.
+ * Starts a node with a state machine that works on bytes. If it fails, nothing is left open.
  * @throws RaftNodeError `invalidArgument` for an invalid option
- * @throws TlsConfigInvalid if certificates are invalid, or required but missing
- * @throws AccessConfigInvalid if tokens are invalid, or required but missing
+ * @throws TlsConfigInvalid or AccessConfigInvalid if certificates or tokens are invalid, or required but missing
  * @throws ListenError if an address cannot be bound
  * @throws NodeRemoved if this node was removed from the group
  * @throws DataLossDetected if an earlier run has found that the folder lacks data
@@ -39,7 +37,7 @@ export function embedRaftNode<M extends StateMachine>(
 ): Promise<EmbeddedNode<M>>;
 /**
  * Combines the other two signatures. TypeScript 7 explains a wrong call only by the last one, which must therefore fit both kinds of
- * machine. For `Parameters` and `ReturnType`, it is that of a state machine that works on bytes.
+ * machine. For `Parameters` and `ReturnType`, it is that of a state machine that works on bytes. @hidden
  */
 export function embedRaftNode<M extends StateMachine, Typed = unknown>(
   options: [Typed] extends [Machine]
