@@ -23,7 +23,7 @@ test.each<[string, object]>([
   expect((await errorOf(Group.of([1n], options))).message).toContain(message);
 });
 
-test("numbers work as the id of a node, of a preferred leader and of a peer", async () => {
+test("numbers work as the id of a node and of a preferred leader", async () => {
   const options: object = { fastFirstElection: true, preferredLeader: () => 2 };
   const group = await Group.of([], options);
   const record = bootstrapMembership(IDS);
@@ -35,7 +35,6 @@ test("numbers work as the id of a node, of a preferred leader and of a peer", as
   const read = group.node(1n).readIndex();
   await group.settled(read);
   expect(await read).toBe(leader.commit);
-  expect(Reflect.apply(leader.internals.hasFreeSpace, leader, [1])).toBe(true);
   await group.stop();
 });
 

@@ -74,7 +74,7 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "learner asks for its vote at once",
     why: "a node that has not caught up counts towards the majority",
-    find: "node.readIndex({ signal, deadlineMs: node.electionTimeoutMs })",
+    find: "node.readIndex({ signal, deadlineMs: node.internals.electionTimeoutMs })",
     replace: "Promise.resolve([node, signal])",
   },
   {
@@ -92,7 +92,7 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "member replaced without a majority",
     why: "the proposal removes a member whose folder returns later",
-    find: "await node.confirmMajority(call);",
+    find: "await node.internals.confirmMajority(call);",
     replace: "void call;",
   },
   {
