@@ -100,7 +100,7 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
     why: "a member that is only down loses its place",
     find: "const predecessor = memberAt(node.membership, address);",
     replace:
-      "const predecessor = memberAt(node.membership, address) ?? node.membership.voters.find((address) => !node.isActive(address));",
+      "const predecessor = memberAt(node.membership, address) ?? node.membership.voters.find((address) => !node.internals.isActive(address));",
   },
   {
     name: "removed learner asks again",
