@@ -17,18 +17,20 @@ const OWN_NAME =
 /**
  * Closes a data folder, also one of an earlier version. If it holds anything else, as `.` does, only the node's entries are closed.
  * @param stateDir the folder of the state, relative to `dataDir`
+ * @returns whether other users have lost a right
  */
-export function closeToOthers(dataDir: string, stateDir = "state"): void {
-  if (!HAS_MODES || !allowsOthers(dataDir, OTHERS.any)) return;
+export function closeToOthers(dataDir: string, stateDir = "state"): boolean {
+  if (!HAS_MODES || !allowsOthers(dataDir, OTHERS.any)) return false;
   const [stateName] = normalize(stateDir).split(sep);
   const names = readdirSync(dataDir);
   const own = names.filter((name) => name === stateName || OWN_NAME.test(name));
-  if (own.length === names.length && tryToClose(dataDir)) return;
-  for (const name of own) tryToClose(join(dataDir, name));
+  if (own.length === names.length && tryToClose(dataDir)) return true;
+  return own.map((name) => tryToClose(join(dataDir, name))).includes(true);
 }
 
 function tryToClose(path: string): boolean {
   try {
+    if (!allowsOthers(path, OTHERS.any)) return false;
     chmodSync(path, statSync(path).mode & PERMISSION_BITS & ~OTHERS.any);
     return true;
   } catch {

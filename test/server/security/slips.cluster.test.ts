@@ -69,6 +69,21 @@ describe.runIf(process.platform !== "win32")("other users", () => {
     }
   });
 
+  test("are mentioned in the log only when they lose a folder that was in use", async () => {
+    const members = await addressesFor(1);
+    const dataDir = openFolder();
+    async function isMentioned(): Promise<boolean> {
+      const lines: string[] = [];
+      const info = (_: object, message: string): void => void lines.push(message);
+      const logger = { debug() {}, info, warn() {}, error() {} };
+      await (await startShopNode(members[0], members, { dataDir, logger })).close();
+      return lines.some((line) => line.includes("give those who read it its group"));
+    }
+    expect([await isMentioned(), await isMentioned()]).toEqual([false, false]);
+    chmodSync(dataDir, 0o775);
+    expect(await isMentioned()).toBe(true);
+  });
+
   test.for(["node", "host"])("lose only the entries of a %s in a folder with other files", async (kind) => {
     const members = await addressesFor(1);
     const dataDir = openFolder();
