@@ -345,6 +345,11 @@ describe("start failures", () => {
     expect(await append(await embed({ dataDir }), "fine")).toBe("fine");
   });
 
+  test("rejects routes that return nothing", async () => {
+    const options: object = { routes: () => {} };
+    await expect(embed(options)).rejects.toThrow("routes must return a function");
+  });
+
   const fail = (): never => {
     throw new Error("the embedder's error");
   };

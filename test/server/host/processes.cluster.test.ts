@@ -11,6 +11,7 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
+import { defineDatabase, type MachineGroup, table } from "../../../src/index.js";
 import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
@@ -144,6 +145,20 @@ test("a group's failing routes are logged, and its other services still respond"
   }
   const logged = logger.lines.filter(({ message }) => message.includes("routes"));
   expect(logged).toMatchObject(["7", "8"].map((group) => ({ level: "error", fields: { group } })));
+});
+
+test("typed groups keep their own options if the program reuses one object for them", async () => {
+  const [at] = await addressesFor(1);
+  const shared = { machine: defineDatabase({ tables: { rows: table({ key: "id" }) }, commands: {} }) };
+  const opened = new Map<bigint, bigint>();
+  const group = (id: bigint) =>
+    Object.assign(shared, {
+      onOpen: ({ groupId }: Pick<MachineGroup, "groupId">) => void opened.set(groupId, id),
+    });
+  const options: object = { group };
+  const { host } = await start(at, options);
+  await Promise.all([7, 8].map((id) => host.createGroup({ id, members: [at] })));
+  expect([opened.get(7n), opened.get(8n)]).toEqual([7n, 8n]);
 });
 
 test("without group 0, group requests that name no group fail with unknownGroup", async () => {

@@ -23,6 +23,6 @@ export function chooseKind(
   return hasMachine(options) ? typedKind(options, logger) : bytesKind(options);
 }
 
-function hasMachine(options: object): options is MachineGroupOptions {
+export function hasMachine(options: object): options is MachineGroupOptions {
   return Object(options).machine !== undefined;
 }

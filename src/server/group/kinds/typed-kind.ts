@@ -8,7 +8,6 @@ import { routedReplica } from "../../../machine/replica/replica.js";
 import { whenReadable } from "../../../machine/replica/run-query.js";
 import type { ReplicaServices } from "../../../machine/sending/replica-port.js";
 import type { TypedStateMachine } from "../../../machine/typed-state-machine.js";
-import { plainOptions } from "../../../raft/core/plain-options.js";
 import type { LocalClient } from "../../../raft/routing/local-client.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import { DEFAULT_LIMITS } from "../../../raft/runtime/options.js";
@@ -20,7 +19,6 @@ import type { HostProcess } from "../../process/host-process.js";
 import { databaseRoutes } from "../../services/exposed/database-service.js";
 import { checkExposure, type Exposure, refuseStrayHook } from "../../services/exposed/exposure.js";
 import { tableRoutes } from "../../services/table-service.js";
-import { GROUP_OPTION_NAMES } from "../group-options.js";
 import type { MachineGroup, MachineGroupOptions } from "../machine-group.js";
 import type { GroupApi, GroupKind } from "./group-kind.js";
 import { warnOfCollidingNames } from "./name-warnings.js";
@@ -29,10 +27,9 @@ import { typedTraits } from "./typed-traits.js";
 
 /** @throws RaftNodeError `invalidArgument` */
 export function typedKind(
-  given: MachineGroupOptions,
+  options: MachineGroupOptions,
   logger: Logger | undefined,
 ): GroupKind<TypedStateMachine> {
-  const options = plainOptions(given, GROUP_OPTION_NAMES);
   const { machine, expose } = options;
   if (!(machine instanceof Machine)) {
     throw invalid(
