@@ -2,7 +2,7 @@
 // They are reached through `RaftNode.internals`, which the published declarations leave out.
 
 import type { Cancel } from "../../util/clock.js";
-import type { NodeId, Term } from "../core/types.js";
+import type { NodeId } from "../core/types.js";
 import type { FormingGuard } from "./bootstrap/forming-guard.js";
 import type { CallOptions } from "./calls/calls.js";
 import type { Comparison } from "./comparison/comparison.js";
@@ -39,16 +39,6 @@ export class NodeInternals {
     this.#ownAddress = new OwnAddress(runtime);
   }
 
-  /** The shortest time without a leader after which a follower campaigns. */
-  get electionTimeoutMs(): number {
-    return this.#runtime.settings.electionTimeoutMs;
-  }
-
-  /** The term that this node would still know after a crash. All its promises were made in this term or an earlier one. */
-  get durableTerm(): Term {
-    return this.#parts.messages.loop.durableTerm;
-  }
-
   /** Whether this node appends no commands until a stalled write of its state returns. */
   get isLogBlocked(): boolean {
     return this.#parts.base.isLogBlocked;
@@ -69,19 +59,9 @@ export class NodeInternals {
     return this.#parts.monitors.progress.watch(listener);
   }
 
-  /** See `NodeStatus.slowWriteMs`. */
-  get slowWriteMs(): number | undefined {
-    return this.#parts.monitors.health.slowWriteMs;
-  }
-
   /** See `AutomaticTransfer.wasSlowLeader`. */
   get wasSlowLeader(): boolean {
     return this.#parts.monitors.automaticTransfer.wasSlowLeader;
-  }
-
-  /** See `NodeStatus.snapshotFailure`. */
-  get snapshotFailure(): string | undefined {
-    return this.#runtime.snapshotting.failure;
   }
 
   /** The address of this node, if clients must not be given the recorded ones, which may lead to another cluster. */
@@ -92,16 +72,6 @@ export class NodeInternals {
   /** Explains `unconfirmedAddress` to operators. */
   get copyWarning(): string | undefined {
     return this.#ownAddress.copyWarning;
-  }
-
-  /** The members to which this leader is sending a snapshot. */
-  get snapshotReceivers(): readonly NodeId[] {
-    return this.#runtime.snapshotReceivers;
-  }
-
-  /** Nodes that were bootstrapped with other members or another initial state. */
-  get mismatchedPeers(): readonly NodeId[] {
-    return this.#parts.messages.bootstrapGuard.mismatchedPeers;
   }
 
   /**
@@ -135,11 +105,6 @@ export class NodeInternals {
   /** Resolves once a majority has responded to this leader after the call. @throws `notLeader`, or as `RaftNode.readIndex` does */
   confirmMajority(options: CallOptions): Promise<void> {
     return confirmMajority(this.#runtime, options);
-  }
-
-  /** Whether the group is asleep, and has served no write or read for two election timeouts. */
-  get isIdle(): boolean {
-    return this.#parts.messages.sleep?.isUnused === true;
   }
 
   /** Wakes the group if it sleeps. Call it when the leader cannot be reached, so that the group replaces a dead leader at once. */

@@ -4,17 +4,19 @@ import { withJson } from "../core/json-view.js";
 import type { Runtime } from "./runtime.js";
 import type { NodeStatus } from "./status/status.js";
 
+type DerivedField = "agreement" | "leaderId" | "leaderAddress" | "mismatchedPeers" | "snapshotFailure";
+
 /** The fields that a node also offers one by one. */
-type DerivedStatus = Pick<NodeStatus, "agreement" | "leaderId" | "leaderAddress"> & {
+type DerivedStatus = Pick<NodeStatus, DerivedField> & {
   readonly isMember: boolean;
-  readonly internals: Pick<NodeStatus, "stuck" | "waitingFor" | "mismatchedPeers" | "snapshotFailure">;
+  readonly internals: Pick<NodeStatus, "stuck" | "waitingFor">;
 };
 
 export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
   const { options, peers } = runtime;
   const { base, monitors, messages } = runtime.parts;
   const core = runtime.coreStatus();
-  const { stuck, waitingFor, mismatchedPeers, snapshotFailure } = node.internals;
+  const { stuck, waitingFor } = node.internals;
   const { id, clusterId, stateMachine, snapshots } = options;
   return withJson({
     id,
@@ -38,7 +40,7 @@ export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
     membership: peers.membership,
     member: node.isMember,
     ...(waitingFor !== undefined && { waitingFor }),
-    mismatchedPeers,
+    mismatchedPeers: node.mismatchedPeers,
     promotable: core.promotable,
     transferringTo: runtime.isLeader ? core.leadTransferee : undefined,
     progress: runtime.isLeader ? (core.progress ?? []) : [],
@@ -48,7 +50,7 @@ export function statusOf(node: DerivedStatus, runtime: Runtime): NodeStatus {
     readysInFlight: messages.loop.inFlight.length,
     slowWriteMs: monitors.health.slowWriteMs,
     applyLagMs: monitors.applyLag.measureMs(),
-    snapshotFailure,
+    snapshotFailure: node.snapshotFailure,
     space: runtime.space,
   });
 }

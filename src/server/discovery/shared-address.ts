@@ -10,7 +10,7 @@ import type { DiscoveringNode, Visit } from "./ports.js";
 const ELECTION_TIMEOUTS_TO_FORGET = 5;
 
 export interface SharedAddressOptions {
-  readonly node: Pick<DiscoveringNode, "id" | "internals">;
+  readonly node: Pick<DiscoveringNode, "id" | "electionTimeoutMs">;
   readonly address: string;
   readonly clock: Pick<Clock, "nowMs">;
 }
@@ -27,7 +27,7 @@ export class SharedAddress {
   /** Whether another node has recently responded at this address, or advertised it. */
   get isDetected(): boolean {
     const { node, clock } = this.options;
-    return clock.nowMs() - this.#sharedAtMs < ELECTION_TIMEOUTS_TO_FORGET * node.internals.electionTimeoutMs;
+    return clock.nowMs() - this.#sharedAtMs < ELECTION_TIMEOUTS_TO_FORGET * node.electionTimeoutMs;
   }
 
   /** Checks whether a node that has called or responded advertises this node's address. */

@@ -17,7 +17,7 @@ import { REPEAT_WARNING_MS } from "./wait-log.js";
 const ELECTION_TIMEOUTS_BETWEEN_CALLS = 5;
 
 export interface TwinsOptions {
-  readonly node: Pick<DiscoveringNode, "id" | "leaderId" | "membership" | "internals">;
+  readonly node: Pick<DiscoveringNode, "id" | "electionTimeoutMs" | "leaderId" | "membership" | "internals">;
   readonly address: string;
   readonly addresses: readonly string[];
   readonly clock: Pick<Clock, "nowMs">;
@@ -38,12 +38,8 @@ export class Twins {
   constructor(options: TwinsOptions, visit: Visit) {
     const { node, clock } = options;
     this.#options = options;
-    this.#visits = new PeriodicVisits(
-      visit,
-      clock,
-      ELECTION_TIMEOUTS_BETWEEN_CALLS * node.internals.electionTimeoutMs,
-    );
-    this.#revisits = new PeriodicVisits(visit, clock, node.internals.electionTimeoutMs);
+    this.#visits = new PeriodicVisits(visit, clock, ELECTION_TIMEOUTS_BETWEEN_CALLS * node.electionTimeoutMs);
+    this.#revisits = new PeriodicVisits(visit, clock, node.electionTimeoutMs);
     this.#unasked = this.#isSoleVoter ? this.#strangers() : [];
   }
 

@@ -15,7 +15,10 @@ import type { DiscoveringNode, Sighting, Visit } from "./ports.js";
 import { ELECTION_TIMEOUTS_BEFORE_WARNING, REPEAT_WARNING_MS } from "./wait-log.js";
 
 export interface UnlistedVotersOptions {
-  readonly node: Pick<DiscoveringNode, "isLeader" | "leaderId" | "membership" | "internals">;
+  readonly node: Pick<
+    DiscoveringNode,
+    "electionTimeoutMs" | "isLeader" | "leaderId" | "membership" | "internals"
+  >;
   readonly addresses: readonly string[];
   readonly clock: Pick<Clock, "nowMs">;
   readonly logger: Logger;
@@ -34,7 +37,7 @@ export class UnlistedVoters {
 
   constructor(options: UnlistedVotersOptions, visit: Visit) {
     this.#options = options;
-    this.#visits = new PeriodicVisits(visit, options.clock, options.node.internals.electionTimeoutMs);
+    this.#visits = new PeriodicVisits(visit, options.clock, options.node.electionTimeoutMs);
   }
 
   /** The unlisted voters that this node has warned of, and that have not responded since. */
@@ -78,7 +81,7 @@ export class UnlistedVoters {
     const silence = this.#silences.get(voter.id) ?? { sinceMs: nowMs };
     const dueAtMs =
       silence.warnedAtMs === undefined
-        ? silence.sinceMs + ELECTION_TIMEOUTS_BEFORE_WARNING * node.internals.electionTimeoutMs
+        ? silence.sinceMs + ELECTION_TIMEOUTS_BEFORE_WARNING * node.electionTimeoutMs
         : silence.warnedAtMs + REPEAT_WARNING_MS;
     const isDue = nowMs >= dueAtMs;
     this.#silences.set(voter.id, isDue ? { ...silence, warnedAtMs: nowMs } : silence);

@@ -19,7 +19,7 @@ export class WaitLog {
   #warnOfLagAtMs: number | undefined;
 
   constructor(
-    private readonly node: WithInternals<"electionTimeoutMs" | "reportWaiting">,
+    private readonly node: { readonly electionTimeoutMs: number } & WithInternals<"reportWaiting">,
     private readonly clock: Pick<Clock, "nowMs">,
     private readonly logger: Logger,
   ) {}
@@ -38,7 +38,7 @@ export class WaitLog {
     if (isNew) logger.info({}, reason);
     if (wait?.isCatchingUp) this.#warnIfLagLasts();
     if (wait?.isProgressing) return;
-    const dueMs = clock.nowMs() + ELECTION_TIMEOUTS_BEFORE_WARNING * node.internals.electionTimeoutMs;
+    const dueMs = clock.nowMs() + ELECTION_TIMEOUTS_BEFORE_WARNING * node.electionTimeoutMs;
     // A new reason need not wait for `REPEAT_WARNING_MS`. It never postpones a warning, or changing reasons would never cause one.
     this.#warnAtMs = Math.min(this.#warnAtMs ?? dueMs, isNew ? dueMs : Number.POSITIVE_INFINITY);
     if (clock.nowMs() < this.#warnAtMs) return;
@@ -48,7 +48,7 @@ export class WaitLog {
 
   #warnIfLagLasts(): void {
     const { node, clock, logger } = this;
-    this.#warnOfLagAtMs ??= clock.nowMs() + ELECTION_TIMEOUTS_TO_CATCH_UP * node.internals.electionTimeoutMs;
+    this.#warnOfLagAtMs ??= clock.nowMs() + ELECTION_TIMEOUTS_TO_CATCH_UP * node.electionTimeoutMs;
     if (clock.nowMs() < this.#warnOfLagAtMs) return;
     this.#warnOfLagAtMs = clock.nowMs() + REPEAT_WARNING_MS;
     logger.warn({ needsAction: true }, SLOW_LEARNER_WARNING);

@@ -51,7 +51,7 @@ export async function serveSoleGroup<M extends StateMachine>(
     files: (path) => gateway?.files?.(path) ?? consoleFile?.(path),
   });
   if (options.listen !== undefined) host.network.transport.announce();
-  keepCallingMembers(host, group.node.internals.electionTimeoutMs);
+  keepCallingMembers(host, group.node.electionTimeoutMs);
   discovery?.start();
   return listeners;
 }

@@ -24,13 +24,13 @@ export class CleanStop {
   /** Lets the followers learn what this leader has committed. If they are stopping too, no later leader tells them. */
   async informFollowers(timeoutMs: number): Promise<void> {
     const { node, clock } = this;
-    if (!this.traits.runsHandlers() || !node.isLeader || node.internals.isIdle) return;
+    if (!this.traits.runsHandlers() || !node.isLeader || node.isIdle) return;
     // Only the responses to heartbeats report what the followers know.
     node.internals.wake();
     const { commit } = node;
     const isUninformed = ({ committedIndex, recentActive, state }: ProgressStatus): boolean =>
       committedIndex < commit && (recentActive || state === "Replicate");
-    const untilMs = clock.nowMs() + Math.min(timeoutMs, node.internals.electionTimeoutMs);
+    const untilMs = clock.nowMs() + Math.min(timeoutMs, node.electionTimeoutMs);
     await this.#waitUntil(() => !node.status().progress.some(isUninformed), untilMs);
   }
 
@@ -38,15 +38,11 @@ export class CleanStop {
   async prepare(timeoutMs: number): Promise<void> {
     const { node, clock } = this;
     this.#isPrepared = true;
-    if (
-      !this.traits.runsHandlers() ||
-      (node.internals.isIdle && node.applied === node.commit) ||
-      !this.#canAdvance
-    )
+    if (!this.traits.runsHandlers() || (node.isIdle && node.applied === node.commit) || !this.#canAdvance)
       return;
     const untilMs = clock.nowMs() + timeoutMs;
     // The replicas of an idle group know all commits.
-    if (!node.isLeader && !node.internals.isIdle) {
+    if (!node.isLeader && !node.isIdle) {
       let hasEnded = false;
       void Promise.allSettled([node.readIndex({ deadlineMs: timeoutMs })]).then(() => {
         hasEnded = true;

@@ -158,10 +158,9 @@ class WatchStream {
 
   #checkForLeader(needsLeader: boolean): Cancel {
     const { clock, node } = this.parts;
-    const maxChecks =
-      1 + Math.max(MAX_LEADERLESS_CHECKS, MIN_LEADERLESS_MS / node.internals.electionTimeoutMs);
+    const maxChecks = 1 + Math.max(MAX_LEADERLESS_CHECKS, MIN_LEADERLESS_MS / node.electionTimeoutMs);
     let leaderless = 0;
-    return clock.every(node.internals.electionTimeoutMs, () => {
+    return clock.every(node.electionTimeoutMs, () => {
       leaderless = node.leaderId === undefined ? leaderless + 1 : 0;
       if (needsLeader && node.isMember && leaderless >= MAX_LEADERLESS_CHECKS) this.#fail(noLeader());
       // etcd's clients give up on "no leader", but move to another node after other errors.

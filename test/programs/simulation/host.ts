@@ -378,7 +378,7 @@ export class Host implements Tenant {
       dir: `${this.dir}/log`,
       self: this.id,
       membership: fromRecord(log.membership),
-      durableTerm: () => running?.internals.durableTerm ?? hardState.term,
+      durableTerm: () => running?.durableTerm ?? hardState.term,
       clock,
       logger,
     });

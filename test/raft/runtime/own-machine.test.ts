@@ -372,7 +372,7 @@ test("the log is not compacted behind a snapshot whose chunks come seconds late"
   const node = await host.start(lateRows(host, 4_000), { compaction: COMPACTION });
   await host.write(node, MANY_ROWS);
   await host.clock.advance(60_000);
-  expect(node.internals.snapshotFailure).toContain(LATE_CHUNK);
+  expect(node.snapshotFailure).toContain(LATE_CHUNK);
   await host.resultOf(node.stop({ saveMs: 1_000 }));
   expect(await host.rowsAfterRestart()).toEqual(MANY_ROWS);
 });
@@ -384,7 +384,7 @@ test("a snapshot is withdrawn however late its chunk comes, and no other is take
   await host.resultOf(node.takeSnapshot());
   await host.clock.advance(600_000);
   expect([host.snapshots.latest(), node.metrics.counters.snapshotFailures]).toEqual([undefined, 1]);
-  expect(node.internals.snapshotFailure).toContain(LATE_CHUNK);
+  expect(node.snapshotFailure).toContain(LATE_CHUNK);
   await expect(host.resultOf(node.takeSnapshot())).rejects.toThrow(LATE_CHUNK);
   await host.resultOf(node.stop({ saveMs: 1_000 }));
   expect(await host.rowsAfterRestart()).toEqual(["a", "b"]);

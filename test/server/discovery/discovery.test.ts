@@ -39,7 +39,7 @@ async function start(addresses: readonly string[], discover: DiscoveryPeers["dis
     node,
     discovery,
     warnings,
-    pass: (count) => world.run(delay(world.clock, count * node.internals.electionTimeoutMs)),
+    pass: (count) => world.run(delay(world.clock, count * node.electionTimeoutMs)),
     async restart(listed = addresses) {
       pod.stop();
       await world.run(pod.start(listed));

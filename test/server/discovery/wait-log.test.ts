@@ -13,7 +13,7 @@ function warningsOf(waits: readonly (Wait | undefined)[]): number[] {
   const warned: number[] = [];
   let round = 0;
   const log = new WaitLog(
-    { internals: { electionTimeoutMs: ELECTION_MS, reportWaiting: () => {} } },
+    { electionTimeoutMs: ELECTION_MS, internals: { reportWaiting: () => {} } },
     { nowMs: () => round * ELECTION_MS },
     { ...SILENT, warn: () => void warned.push(round) },
   );

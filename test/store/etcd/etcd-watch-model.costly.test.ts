@@ -454,7 +454,7 @@ describe("a node without a leader", () => {
 
   async function start(electionTimeoutMs = 1_000) {
     const node = await startMemoryNode(onTestFinished);
-    vi.spyOn(node.parts.node.internals, "electionTimeoutMs", "get").mockReturnValue(electionTimeoutMs);
+    vi.spyOn(node.parts.node, "electionTimeoutMs", "get").mockReturnValue(electionTimeoutMs);
     const leaderId = vi.spyOn(node.parts.node, "leaderId", "get");
     onTestFinished(() => leaderId.mockRestore());
     return { node, leaderId };

@@ -39,7 +39,7 @@ export interface GroupView {
   readonly applied: LogIndex;
   /** The members to which this process, as leader, is sending a snapshot. */
   readonly snapshotReceivers: readonly NodeId[];
-  /** Whether the group is idle and sends no messages until there is work. See `NodeInternals.isIdle`. */
+  /** Whether the group is idle and sends no messages until there is work. See `RaftNode.isIdle`. */
   readonly isAsleep: boolean;
   /** The voters known to this process. Empty if the group could not be opened. */
   readonly voters: readonly NodeId[];

@@ -22,17 +22,14 @@ export async function handOverAll(
   const handOver = async (id: GroupId, node: RaftNode): Promise<void> => {
     const nowMs = clock.nowMs();
     // If transfers have stopped succeeding, each further one would only wait for its timeout.
-    if (
-      nowMs - succeededMs > PATIENCE_TIMEOUTS * node.internals.electionTimeoutMs ||
-      nowMs - startedMs > DEADLINE_MS
-    ) {
+    if (nowMs - succeededMs > PATIENCE_TIMEOUTS * node.electionTimeoutMs || nowMs - startedMs > DEADLINE_MS) {
       skipped += 1;
       return;
     }
     // Balancing would move the group again if another voter took over. `handOver` joins this transfer, and logs its failure.
     const to = preferredLeader(id, node.membership.voters, (voter) => liveness.isAlive(voter));
     if (to !== undefined && isReady(node, to))
-      node.transferLeadership(to, { deadlineMs: node.internals.electionTimeoutMs }).catch(() => {});
+      node.transferLeadership(to, { deadlineMs: node.electionTimeoutMs }).catch(() => {});
     await node.internals.handOver();
     if (node.leaderId !== undefined && !node.isLeader) succeededMs = clock.nowMs();
   };

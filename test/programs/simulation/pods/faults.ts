@@ -73,7 +73,7 @@ async function remove(deployment: Deployment, { run }: Pod): Promise<void> {
   const { world, judge, runs } = deployment;
   const leader = runs.find(({ node }) => node.isLeader);
   // A node that has never heard from the cluster is still an empty folder, which may join.
-  if (leader === undefined || run === undefined || run.node.internals.durableTerm === 0n) return;
+  if (leader === undefined || run === undefined || run.node.durableTerm === 0n) return;
   judge.dismissed.add(run.node.id);
   await world.run(
     leader.node.removeNode(run.node.id).then(

@@ -103,7 +103,7 @@ export class Judge {
 
   asksForVote(run: Run): void {
     // Its read began one election timeout ago at most.
-    const missing = this.missingOn(run, this.#nowMs - run.node.internals.electionTimeoutMs - 1);
+    const missing = this.missingOn(run, this.#nowMs - run.node.electionTimeoutMs - 1);
     this.require(
       missing === undefined,
       "a learner votes once it has caught up",

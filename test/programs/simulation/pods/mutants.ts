@@ -74,7 +74,7 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "learner asks for its vote at once",
     why: "a node that has not caught up counts towards the majority",
-    find: "node.readIndex({ signal, deadlineMs: node.internals.electionTimeoutMs })",
+    find: "node.readIndex({ signal, deadlineMs: node.electionTimeoutMs })",
     replace: "Promise.resolve([node, signal])",
   },
   {

@@ -168,7 +168,7 @@ describe("a replica that has acknowledged nothing", () => {
       expect(statesOf(group)).toEqual([expected, expected, expected]);
       expect(node.membership).toEqual(group.node(1n).membership);
       expect(termsOf(group)).toEqual(terms);
-      expect(group.stations.flatMap((each) => each.node.internals.mismatchedPeers)).toEqual([]);
+      expect(group.stations.flatMap((each) => each.node.mismatchedPeers)).toEqual([]);
       await group.stop();
     },
   );
@@ -203,7 +203,7 @@ describe("a replica that has acknowledged nothing", () => {
     for (const id of [2n, 3n]) await start(group, id);
     await group.clock.advance(20 * ELECTION_MS);
     expect(group.stations.map(({ node }) => node.isLeader)).toEqual([true, false, false]);
-    expect(group.node(1n).internals.mismatchedPeers).toEqual([2n, 3n]);
+    expect(group.node(1n).mismatchedPeers).toEqual([2n, 3n]);
     await group.settled(group.node(1n).addLearner(2n, "node-2:7000"));
     await group.clock.advance(ELECTION_MS);
     expect(statesOf(group)).toEqual(["first", "first", ""]);
@@ -226,7 +226,7 @@ describe("a replica that has acknowledged nothing", () => {
     for (const id of ALL) await start(group, id, { state: `of ${id}` });
     await group.clock.advance(10 * ELECTION_MS);
     expect([group.leader(), ...statesOf(group)]).toEqual([undefined, "of 1", "of 2", "of 3"]);
-    expect(group.node(1n).internals.mismatchedPeers).toEqual([2n, 3n]);
+    expect(group.node(1n).mismatchedPeers).toEqual([2n, 3n]);
     await group.stop();
   });
 
@@ -265,7 +265,7 @@ describe("a replica with data of its own", () => {
     await group.clock.advance(10 * ELECTION_MS);
     expect(await node.fatal).toEqual(new BootstrapMismatch(3n, [1n, 2n]));
     expect(statesOf(group)).toEqual(["written", "written", "split"]);
-    expect([termsOf(group), group.leader()?.node.internals.mismatchedPeers]).toEqual([terms, [3n]]);
+    expect([termsOf(group), group.leader()?.node.mismatchedPeers]).toEqual([terms, [3n]]);
     await group.stop();
   });
 
@@ -280,10 +280,7 @@ describe("a replica with data of its own", () => {
     await group.clock.advance(10 * ELECTION_MS);
     await group.propose(3n, "still");
     expect(statesOf(group)).toEqual(["other", "other", "alone,still"]);
-    expect([
-      node.internals.mismatchedPeers.includes(leader.id),
-      leader.node.internals.mismatchedPeers,
-    ]).toEqual([true, [3n]]);
+    expect([node.mismatchedPeers.includes(leader.id), leader.node.mismatchedPeers]).toEqual([true, [3n]]);
     await group.stop();
   });
 });

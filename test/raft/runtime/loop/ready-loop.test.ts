@@ -72,13 +72,13 @@ test("durableTerm is the term on disk", async () => {
   const { term } = leader.node;
   const release = holdDisk(follower);
   await group.settled(leader.node.transferLeadership(other.id));
-  expect([follower.node.term, follower.node.internals.durableTerm]).toEqual([term + 1n, term]);
+  expect([follower.node.term, follower.node.durableTerm]).toEqual([term + 1n, term]);
   expect(follower.node.status().term).toBe(term + 1n);
   release();
   await group.clock.settle();
-  expect(follower.node.internals.durableTerm).toBe(term + 1n);
+  expect(follower.node.durableTerm).toBe(term + 1n);
   group.network.isolate(follower.id);
-  expect((await group.restart(group.crash(follower.id))).node.internals.durableTerm).toBe(term + 1n);
+  expect((await group.restart(group.crash(follower.id))).node.durableTerm).toBe(term + 1n);
   await group.stop();
 });
 
@@ -320,7 +320,7 @@ test.each([true, false])(
     snapshots.openRead = () => new Promise(() => {});
     const { index } = await resultOf(group, node.addLearner(2n, addressOf(2n)));
     await group.clock.advance(ELECTION_MS);
-    expect(node.internals.snapshotReceivers).toEqual([2n]);
+    expect(node.snapshotReceivers).toEqual([2n]);
     group.network.inboxOf(1n).reportSnapshot(2n, delivered);
     await group.clock.settle();
     expect(node.status().progress[1]).toMatchObject({ state: "Probe", nextIdx: delivered ? index + 1n : 1n });

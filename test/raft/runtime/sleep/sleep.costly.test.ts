@@ -207,7 +207,7 @@ test("a leader steps down if its followers fail after a write while their proces
   for (const { node } of followers) node.fail(new Error("it cannot apply the write"));
   await group.clock.advance(3 * ELECTION_MS);
   expect(leader.node.isLeader).toBe(false);
-  expect(followers.map(({ node }) => node.internals.isIdle)).toEqual([false, false]);
+  expect(followers.map(({ node }) => node.isIdle)).toEqual([false, false]);
   await group.stop();
 });
 
