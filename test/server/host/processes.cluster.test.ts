@@ -149,7 +149,7 @@ test("a group's failing routes are logged, and its other services still respond"
 
 test("typed groups keep their own options if the program reuses one object for them", async () => {
   const [at] = await addressesFor(1);
-  const shared = { machine: defineDatabase({ tables: { rows: table({ key: "id" }) }, commands: {} }) };
+  const shared = { machine: defineDatabase({ tables: { rows: table<string, string>() }, commands: {} }) };
   const opened = new Map<bigint, bigint>();
   const group = (id: bigint) =>
     Object.assign(shared, {
