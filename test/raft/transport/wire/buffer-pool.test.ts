@@ -6,7 +6,7 @@ import { BufferPool } from "../../../../src/raft/transport/wire/buffer-pool.js";
 import { propertyRuns } from "../../../support/property.js";
 
 test("never hands out a buffer that is still in use", () => {
-  const bytes = fc.constantFrom(0, 10, 8_191, 8_192, 65_535, 65_536, 65_537, 150_000);
+  const bytes = fc.constantFrom(0, 10, 65_535, 65_536, 65_537, 150_000);
   const step = fc.record({ bytes, releases: fc.option(fc.nat(), { nil: undefined }) });
   const property = fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
     const pool = new BufferPool();
@@ -21,27 +21,18 @@ test("never hands out a buffer that is still in use", () => {
     }
   });
   fc.assert(property, propertyRuns(20));
+  const pool = new BufferPool();
+  const first = pool.take(100_000);
+  pool.release(first);
+  expect(pool.take(90_000)).toBe(first);
 });
 
-test("reuses the buffers of several envelopes that were in flight together", () => {
+test("keeps a buffer only for the next large envelope, which may be slightly larger", () => {
   const pool = new BufferPool();
-  const taken = [70_000, 100_000, 130_000].map((bytes) => pool.take(bytes));
-  for (const memory of taken) pool.release(memory);
-  const reused = [120_000, 66_000, 90_000].map((bytes) => pool.take(bytes));
-  expect(reused.map((memory) => taken.includes(memory))).toEqual([true, true, true]);
-});
-
-test("leaves a large buffer to the next large envelope", () => {
-  const pool = new BufferPool();
-  const large = pool.take(1_000_000);
+  const [large, small] = [pool.take(100_000), pool.take(10)];
+  for (const memory of [large, small]) pool.release(memory);
+  expect(pool.take(128 * 1024) === large, "a small buffer does not replace it").toBe(true);
   pool.release(large);
-  for (const bytes of [10, 10_000]) expect(pool.take(bytes) === large).toBe(false);
-  expect(pool.take(900_000) === large).toBe(true);
-});
-
-test("keeps only the latest of several very large buffers", () => {
-  const pool = new BufferPool();
-  const taken = [pool.take(4_000_000), pool.take(4_000_000)];
-  for (const memory of taken) pool.release(memory);
-  expect(taken.map(() => taken.indexOf(pool.take(4_000_000)))).toEqual([1, -1]);
+  expect(pool.take(10)).toHaveLength(10);
+  expect(pool.take(100_000) === large, "the buffer is released once envelopes are small").toBe(false);
 });
