@@ -7,6 +7,7 @@ import { type Snapshot, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
 import { flushHandle } from "../../../util/flush-handle.js";
+import { paceCollections } from "../../../util/young-garbage.js";
 import { FROM_BACKUP } from "../../remedies/last-copy.js";
 import { StorageFault } from "../storage-fault.js";
 
@@ -138,6 +139,7 @@ export async function writeUnlessFull(
   data: Uint8Array,
   offset: number,
 ): Promise<void> {
+  paceCollections(data.length);
   try {
     await writeFully(handle, data, offset);
     const end = offset + data.length;

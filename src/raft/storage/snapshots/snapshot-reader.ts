@@ -3,6 +3,7 @@
 import { type FileHandle, open } from "node:fs/promises";
 import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
+import { paceCollections } from "../../../util/young-garbage.js";
 import type { SnapshotReader } from "../../runtime/ports/snapshot-store.js";
 import { StorageFault } from "../storage-fault.js";
 import { damaged } from "./snapshot-file.js";
@@ -54,6 +55,7 @@ export class FileReader implements SnapshotReader {
     const length = Math.max(0, Math.min(maxBytes, this.sizeBytes - offset));
     const fits = memory !== undefined && memory.length >= length;
     const bytes = fits ? memory.subarray(0, length) : new Uint8Array(length);
+    if (!fits) paceCollections(length);
     let filled = 0;
     while (filled < length) {
       const { bytesRead } = await this.handle.read(bytes, filled, length - filled, offset + filled);

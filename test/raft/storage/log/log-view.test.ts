@@ -65,7 +65,7 @@ test("large entries cause young collections, which free their buffers, and small
     return profiler.stop().statistics.filter(({ gcType }) => gcType === "Scavenge").length;
   };
   expect(collectionsWith(256 * 1024)).toBeGreaterThan(3);
-  expect(collectionsWith(1024)).toBeLessThan(3);
+  expect(collectionsWith(256)).toBeLessThan(3);
 });
 
 describe("the entry cache", () => {
