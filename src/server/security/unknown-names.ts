@@ -1,6 +1,7 @@
 // Finds names in the security options that a node would ignore.
 
 import type { DescService } from "@bufbuild/protobuf";
+import { file_service } from "../../gen/service_pb.js";
 import type { Logger } from "../../util/logger.js";
 import { closestWord } from "../../util/suggestion.js";
 import { BUILT_IN_SERVICES, type ServiceRoles } from "../services/access/access-policy.js";
@@ -13,6 +14,8 @@ const PEER_OPTION_NAMES: readonly string[] = ["certFile", "keyFile", "caFile"] s
 
 /** Without one of these, a node admits more callers. */
 const LIMITING_NAMES: readonly unknown[] = ["caFile", "peerNames"] satisfies (keyof TlsOptions)[];
+/** Some have no roles, such as CallService. Their names are no typos, and advice to list a similar service could open that one. */
+const OUR_SERVICES = [...BUILT_IN_SERVICES, ...file_service.services.map(({ typeName }) => typeName)];
 
 /**
  * Other unknown names cause only a warning, because a program may pass an object that also has settings of its own.
@@ -62,7 +65,7 @@ export function requireFullServiceNames(
   served: readonly DescService[],
   serviceRoles: ServiceRoles = {},
 ): void {
-  const known = [...BUILT_IN_SERVICES, ...served.map(({ typeName }) => typeName)];
+  const known = [...OUR_SERVICES, ...served.map(({ typeName }) => typeName)];
   const unlisted = served.filter(({ typeName }) => serviceRoles[typeName] === undefined);
   for (const name of Object.keys(serviceRoles)) {
     if (known.includes(name)) continue;

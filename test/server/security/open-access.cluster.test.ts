@@ -180,6 +180,7 @@ test("serviceRoles may list similar services that this node does not serve", asy
     "placement.PlacementService2",
     "placement.PlacementService.v2.Admin",
     "shop.DatabaseService",
+    "raftnode.v1.CallService",
   ];
   await expect(startShop(reserving(...similar, "raftnode.v1.KvService"))).resolves.toBeDefined();
 });
