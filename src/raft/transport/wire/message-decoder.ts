@@ -8,6 +8,8 @@ import { ARENA_CHUNK_BYTES, copyBytes, EntryArena, NO_BYTES } from "../../core/m
 
 /** V8 keeps arrays up to this size on its heap, which is cheaper than a view of a chunk. Heartbeats are this small. */
 const TINY_BYTES = 64;
+/** A larger entry is copied alone. It would leave much of a chunk to the start of an entry that does not fit, and is copied again. */
+const MAX_SHARING_BYTES = ARENA_CHUNK_BYTES / 4;
 
 /** @throws the errors of `fromBinary` */
 export function readMessage(bytes: Uint8Array): Message {
@@ -37,10 +39,10 @@ class CopyingReader extends WireReader {
   protected override slice(start: number, end: number, messageEnd: number): Uint8Array {
     if (this.input.length <= TINY_BYTES) return copyBytes(this.input.subarray(start, end));
     if (end > this.#chunkStart + this.#chunk.length) {
-      const length = Math.min(Math.max(messageEnd - start, ARENA_CHUNK_BYTES), this.input.length - start);
+      const rest = messageEnd - start;
+      const length = rest > MAX_SHARING_BYTES ? rest : Math.min(ARENA_CHUNK_BYTES, this.input.length - start);
       // Recent versions of Node would take a whole chunk from their pool, and it would keep a much larger buffer alive.
-      this.#chunk =
-        length < ARENA_CHUNK_BYTES / 2 ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length);
+      this.#chunk = length <= MAX_SHARING_BYTES ? Buffer.allocUnsafe(length) : Buffer.allocUnsafeSlow(length);
       this.#chunk.set(this.input.subarray(start, start + length));
       this.#chunkStart = start;
     }

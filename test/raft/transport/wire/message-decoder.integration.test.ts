@@ -113,6 +113,13 @@ it("an entry keeps at most one chunk of a large request alive", () => {
   expect(entries[0]?.data.buffer.byteLength).toBeLessThanOrEqual(ARENA_CHUNK_BYTES);
 });
 
+it.each([2_500, 4_096, 5_000])("entries of %d bytes are copied only once", (bytes) => {
+  const encoded = toBinary(MessageSchema, append(1n, 2n, 5n, bytes, 20));
+  const buffers = new Set(readMessage(encoded).entries.map(({ data }) => data.buffer));
+  const copiedBytes = [...buffers].reduce((sum, { byteLength }) => sum + byteLength, 0);
+  expect(copiedBytes).toBeLessThanOrEqual(encoded.length);
+});
+
 it("a process that forbids code generation reads frozen copies and writes the same envelope", () => {
   const sent = append(1n, 2n, 5n, 300, 40);
   const contents = `
