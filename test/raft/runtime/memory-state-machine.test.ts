@@ -189,6 +189,15 @@ test("nothing is durable, and query and isWatched follow the state", () => {
   expect(machine.isWatched).toBe(true);
 });
 
+test.each([3_000, 20_000])("a command of %d bytes keeps no other memory alive", (bytes) => {
+  const apply = vi.fn<MemoryState["apply"]>();
+  const data = new Uint8Array(2 * bytes).fill(7, bytes).subarray(bytes);
+  new MemoryStateMachine({ ...blank(), apply }).apply([{ index: 1n, term: 1n, data }], 1n);
+  const [command] = apply.mock.lastCall ?? [];
+  expect(command).toEqual(Buffer.from(data));
+  expect(command?.buffer.byteLength).toBe(bytes);
+});
+
 test("a state is given a copy of a query", async () => {
   const query = Uint8Array.of(1, 2);
   const machine = new MemoryStateMachine({ ...blank(), query: (given) => given.reverse() });
