@@ -1,4 +1,4 @@
-// The size and the limit of V8's old generation, which holds whatever lives longer than a moment. A process that fills it ends.
+// The sizes of V8's generations. The old one holds whatever lives longer than a moment, and a process that fills it ends.
 
 import { getHeapSpaceStatistics, getHeapStatistics } from "node:v8";
 import { resourceLimits } from "node:worker_threads";
@@ -12,6 +12,14 @@ const SEMI_SPACES = 3;
 export function oldGenerationBytes(): number {
   const spaces = getHeapSpaceStatistics().filter(({ space_name }) => !space_name.startsWith("new_"));
   return spaces.reduce((sum, { space_used_size }) => sum + space_used_size, 0);
+}
+
+/** How much can be allocated between two young collections. */
+export function youngCapacityBytes(): number {
+  // Bun has another engine, and its older versions throw instead of reporting empty spaces.
+  if ("bun" in process.versions) return 0;
+  const young = getHeapSpaceStatistics().find(({ space_name }) => space_name === "new_space");
+  return young === undefined ? 0 : young.space_used_size + young.space_available_size;
 }
 
 /** V8's figure includes the young generation, which lasting data cannot use. In a small heap, that is a large part. */

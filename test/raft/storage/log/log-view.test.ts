@@ -1,6 +1,5 @@
 // Tests which calls the log view rejects, and which entries stay in the cache that logs share.
 
-import { GCProfiler } from "node:v8";
 import { describe, expect, test } from "vitest";
 import { InvariantViolation } from "../../../../src/raft/core/errors.js";
 import { requireAppendable } from "../../../../src/raft/core/log/write-rules.js";
@@ -8,6 +7,7 @@ import { EntryCache } from "../../../../src/raft/storage/log/entry-cache.js";
 import { LogView } from "../../../../src/raft/storage/log/log-view.js";
 import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/record-codec.js";
 import { TermRuns } from "../../../../src/raft/storage/log/term-runs.js";
+import { collectionsDuring } from "../../../support/collections.js";
 import { entriesAt, errorCodeOf } from "../../../support/entries.js";
 
 /** Returns an empty log that follows entry 10 of term 2. Its entries carry no data. */
@@ -54,18 +54,24 @@ test("indexes before the log are compacted, and those after it are unavailable",
   expect(view.entries(14n, 14n, Infinity)).toEqual([]);
 });
 
-test("large entries cause young collections, which free their buffers, and small ones do not", () => {
-  const collectionsWith = (bytes: number): number => {
+describe("garbage collections", () => {
+  function collectionsWith(count: number, bytes: number): Promise<number> {
     const data = new Uint8Array(bytes);
-    const entries = entriesAt(11n, ...Array<bigint>(1_000).fill(2n)).map((entry) => ({ ...entry, data }));
+    const entries = entriesAt(11n, ...Array<bigint>(count).fill(2n)).map((entry) => ({ ...entry, data }));
     const view = viewOn(new EntryCache(Number.POSITIVE_INFINITY));
-    const profiler = new GCProfiler();
-    profiler.start();
-    view.append(entries);
-    return profiler.stop().statistics.filter(({ gcType }) => gcType === "Scavenge").length;
-  };
-  expect(collectionsWith(256 * 1024)).toBeGreaterThan(3);
-  expect(collectionsWith(256)).toBeLessThan(3);
+    return collectionsDuring(() => view.append(entries));
+  }
+
+  test("come every few megabytes of large entries, and so free their buffers", async () => {
+    expect(await collectionsWith(1_000, 100_000)).toBeGreaterThan(10);
+  });
+
+  test.each([
+    ["small entries", 1_000, 256],
+    ["the size of one huge entry", 1, 200_000_000],
+  ])("do not multiply with %s", async (_, count, bytes) => {
+    expect(await collectionsWith(count, bytes)).toBeLessThan(10);
+  });
 });
 
 describe("the entry cache", () => {

@@ -14,6 +14,7 @@ import type { SnapshotReader, SnapshotReceiver } from "../../../../src/raft/runt
 import { writeUnlessFull } from "../../../../src/raft/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { crc32ByTable } from "../../../../src/util/crc32.js";
+import { collectionsDuring } from "../../../support/collections.js";
 import { addDesktopFiles } from "../../../support/desktop-files.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
@@ -47,6 +48,22 @@ describe("creating a snapshot", () => {
       await writeUnlessFull(handle, "body", chunk, mib * chunk.length);
     }
     expect(flush).toHaveBeenCalledTimes(2);
+  });
+
+  test("causes garbage collections every few megabytes, as does reading it, which frees its chunks", async () => {
+    const files = await SnapshotFiles.open(temporaryFolder());
+    const chunk = new Uint8Array(1024 * 1024);
+    const chunks = 80;
+    const create = () =>
+      files.create(metadata(10n), MEMBERS, async (sink) => {
+        for (let nth = 0; nth < chunks; nth += 1) await sink(chunk);
+      });
+    expect(await collectionsDuring(create)).toBeGreaterThan(8);
+    const reader = later(await files.openRead(describeOf(files.latest() ?? expect.fail()).snapshotId));
+    const read = async () => {
+      for (let nth = 0; nth < chunks; nth += 1) await reader.read(nth * chunk.length, chunk.length);
+    };
+    expect(await collectionsDuring(read)).toBeGreaterThan(8);
   });
 
   test("is found again among the files of a desktop", async () => {

@@ -1,0 +1,12 @@
+// Counts V8's garbage collections.
+
+import { GCProfiler } from "node:v8";
+
+/** A full collection counts too, because it also empties the young generation, and V8 may choose one at any time. */
+export async function collectionsDuring(work: () => unknown): Promise<number> {
+  const profiler = new GCProfiler();
+  profiler.start();
+  await work();
+  const { statistics } = profiler.stop();
+  return statistics.filter(({ gcType }) => gcType === "Scavenge" || gcType === "MarkSweepCompact").length;
+}
