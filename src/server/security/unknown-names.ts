@@ -1,7 +1,7 @@
 // Finds names in the security options that a node would ignore.
 
 import type { DescService } from "@bufbuild/protobuf";
-import { file_service } from "../../gen/service_pb.js";
+import { CallService } from "../../gen/service_pb.js";
 import type { Logger } from "../../util/logger.js";
 import { closestWord } from "../../util/suggestion.js";
 import { BUILT_IN_SERVICES, type ServiceRoles } from "../services/access/access-policy.js";
@@ -14,8 +14,8 @@ const PEER_OPTION_NAMES: readonly string[] = ["certFile", "keyFile", "caFile"] s
 
 /** Without one of these, a node admits more callers. */
 const LIMITING_NAMES: readonly unknown[] = ["caFile", "peerNames"] satisfies (keyof TlsOptions)[];
-/** Some have no roles, such as CallService. Their names are no typos, and advice to list a similar service could open that one. */
-const OUR_SERVICES = [...BUILT_IN_SERVICES, ...file_service.services.map(({ typeName }) => typeName)];
+/** CallService has no roles. Its name is no typo, and advice to list a similar service could open that one. */
+const OUR_SERVICES = [...BUILT_IN_SERVICES, CallService.typeName];
 
 /**
  * Other unknown names cause only a warning, because a program may pass an object that also has settings of its own.
@@ -46,13 +46,13 @@ function unknownIn(path: string, options: object | undefined, names: readonly st
 /** It only warns, because the name may be that of one of the application's services, which are not known yet. */
 export function warnOfMisspeltServices(serviceRoles: ServiceRoles | undefined, logger: Logger): void {
   for (const name of Object.keys(serviceRoles ?? {})) {
-    const meant =
-      closestWord(name, BUILT_IN_SERVICES) ?? BUILT_IN_SERVICES.find((full) => full.endsWith(`.${name}`));
-    if (meant === undefined || meant === name) continue;
-    logger.warn(
-      { needsAction: true },
-      `access.serviceRoles has ${name}, which is no built-in service: did you mean ${meant}?`,
-    );
+    const meant = closestWord(name, OUR_SERVICES) ?? OUR_SERVICES.find((full) => full.endsWith(`.${name}`));
+    if (meant === undefined || BUILT_IN_SERVICES.includes(name)) continue;
+    const problem =
+      meant === CallService.typeName
+        ? "which only carries the calls of other services: remove it, because their own roles apply"
+        : `which is no built-in service: did you mean ${meant}?`;
+    logger.warn({ needsAction: true }, `access.serviceRoles has ${name}, ${problem}`);
   }
 }
 
@@ -86,5 +86,5 @@ function namesMethodOf({ typeName, methods }: DescService, given: string): boole
 /** A similar name counts only for a built-in service, because an application may have both `shop.v1.Carts` and `shop.v2.Carts`. */
 function misnames({ typeName, name }: DescService, given: string): boolean {
   if ([typeName, name].some((each) => each.toLowerCase() === given.toLowerCase())) return true;
-  return closestWord(given, BUILT_IN_SERVICES) === typeName;
+  return closestWord(given, OUR_SERVICES) === typeName;
 }

@@ -121,7 +121,13 @@ test("a node warns of the unknown names in tls and serviceRoles, and refuses tho
   const logger = new RecordingLogger();
   const mistakes = { optionalClientCerts: true, cafile: "ca.crt", unset: undefined };
   const peer = { ...securityFiles().tls, crlFile: "revoked.crl" };
-  const names = ["KvService", "raftnode.v1.KvServce", "raftnode.v1.TableService", "shop.v1.KvService"];
+  const names = [
+    "KvService",
+    "raftnode.v1.KvServce",
+    "raftnode.v1.TableService",
+    "shop.v1.KvService",
+    "raftnode.v1.CallService",
+  ];
   const serviceRoles = Object.fromEntries(names.map((name) => [name, ["admin"] as const]));
   await startShop({ tls: { ...tls, ...mistakes, peer }, access: { ...access, serviceRoles }, logger });
   expect(actionsIn(logger)).toEqual(
@@ -131,6 +137,7 @@ test("a node warns of the unknown names in tls and serviceRoles, and refuses tho
       /^tls.peer.crlFile is not an option/,
       /has KvService.*did you mean raftnode.v1.KvService/,
       /has raftnode.v1.KvServce.*did you mean raftnode.v1.KvService/,
+      /has raftnode.v1.CallService.*remove it/,
     ].map((pattern) => expect.stringMatching(pattern)),
   );
   const { caFile, ...withoutCa } = tls;
@@ -181,6 +188,7 @@ test("serviceRoles may list similar services that this node does not serve", asy
     "placement.PlacementService.v2.Admin",
     "shop.DatabaseService",
     "raftnode.v1.CallService",
+    "raftnode.v1.callService",
   ];
   await expect(startShop(reserving(...similar, "raftnode.v1.KvService"))).resolves.toBeDefined();
 });
