@@ -16,8 +16,6 @@ export function oldGenerationBytes(): number {
 
 /** How much can be allocated between two young collections. */
 export function youngCapacityBytes(): number {
-  // Bun has another engine, and its older versions throw instead of reporting empty spaces.
-  if ("bun" in process.versions) return 0;
   const young = getHeapSpaceStatistics().find(({ space_name }) => space_name === "new_space");
   return young === undefined ? 0 : young.space_used_size + young.space_available_size;
 }

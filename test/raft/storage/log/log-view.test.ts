@@ -7,7 +7,7 @@ import { EntryCache } from "../../../../src/raft/storage/log/entry-cache.js";
 import { LogView } from "../../../../src/raft/storage/log/log-view.js";
 import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/record-codec.js";
 import { TermRuns } from "../../../../src/raft/storage/log/term-runs.js";
-import { collectionsDuring } from "../../../support/collections.js";
+import { collectionsDuring, PACES_COLLECTIONS } from "../../../support/collections.js";
 import { entriesAt, errorCodeOf } from "../../../support/entries.js";
 
 /** Returns an empty log that follows entry 10 of term 2. Its entries carry no data. */
@@ -54,7 +54,7 @@ test("indexes before the log are compacted, and those after it are unavailable",
   expect(view.entries(14n, 14n, Infinity)).toEqual([]);
 });
 
-describe("garbage collections", () => {
+describe.runIf(PACES_COLLECTIONS)("garbage collections", () => {
   function collectionsWith(count: number, bytes: number): Promise<number> {
     const data = new Uint8Array(bytes);
     const entries = entriesAt(11n, ...Array<bigint>(count).fill(2n)).map((entry) => ({ ...entry, data }));

@@ -14,7 +14,7 @@ import type { SnapshotReader, SnapshotReceiver } from "../../../../src/raft/runt
 import { writeUnlessFull } from "../../../../src/raft/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { crc32ByTable } from "../../../../src/util/crc32.js";
-import { collectionsDuring } from "../../../support/collections.js";
+import { collectionsDuring, PACES_COLLECTIONS } from "../../../support/collections.js";
 import { addDesktopFiles } from "../../../support/desktop-files.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
@@ -50,7 +50,7 @@ describe("creating a snapshot", () => {
     expect(flush).toHaveBeenCalledTimes(2);
   });
 
-  test("causes garbage collections every few megabytes, as does reading it, which frees its chunks", async () => {
+  test.runIf(PACES_COLLECTIONS)("causes frequent garbage collections, as does reading it", async () => {
     const files = await SnapshotFiles.open(temporaryFolder());
     const chunk = new Uint8Array(1024 * 1024);
     const chunks = 80;
