@@ -70,6 +70,7 @@ export function observedMachine(
       stateIs();
     },
     spaceChanged: (state) => machine.spaceChanged(state),
+    watchStateFailure: (listener) => machine.watchStateFailure(listener),
     close: () => machine.close(),
   };
 }

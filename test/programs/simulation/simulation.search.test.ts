@@ -8,7 +8,15 @@ import { builtSimulator, expectInvariantsHold } from "./built-simulator.js";
 import { oncePerSeed } from "./once-per-seed.js";
 
 /** The large seeds once found a bug. `npm run simulate` searches further. */
-const SEEDS = [...Array.from({ length: 20 }, (_, at) => at + 1), 150, 342, 506, 102_266, 102_186_356];
+const SEEDS = [
+  ...Array.from({ length: 20 }, (_, at) => at + 1),
+  150,
+  342,
+  506,
+  102_266,
+  102_186_356,
+  831_810_045,
+];
 
 const simulator = builtSimulator();
 const firstRunOf = oncePerSeed((seed) => expectInvariantsHold(simulator(), seed));
