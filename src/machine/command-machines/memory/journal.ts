@@ -3,6 +3,7 @@
 // The state never contains an object that user code can reach without a proxy. For each object that a handler adds, the state gets
 // an empty shell. The handler keeps working with its own object, whose contents are copied into the shell at the commit.
 
+import { types } from "node:util";
 import {
   contentsOf,
   type Fields,
@@ -18,6 +19,7 @@ import {
   shellOf,
 } from "../../../protocol/values/object-kinds.js";
 import { locate, type Place } from "../../../protocol/values/value-path.js";
+import { sameBytes } from "../../../util/bytes.js";
 import { hash32 } from "../../../util/hash32.js";
 import { hasFeature } from "../../formats.js";
 import { type Budget, Cost } from "../../handlers/budget.js";
@@ -57,7 +59,10 @@ export class Journal implements Scope, Writer {
   ) {}
 
   get hasChanges(): boolean {
-    return this.#undo.length > 0;
+    if (this.#undo.length > 0) return true;
+    // The handler changes bytes and dates in its own copies.
+    for (const [held, stored] of this.#stored ?? []) if (!isSameLeaf(held, stored)) return true;
+    return false;
   }
 
   expose(stored: unknown): unknown {
@@ -253,6 +258,12 @@ export class Journal implements Scope, Writer {
       );
     }
   }
+}
+
+/** Whether both are equal bytes or equal dates. */
+function isSameLeaf(a: object, b: object): boolean {
+  if (types.isUint8Array(a)) return types.isUint8Array(b) && sameBytes(a, b);
+  return types.isDate(a) && types.isDate(b) && Object.is(a.getTime(), b.getTime());
 }
 
 function requireUnfrozen(value: object): void {

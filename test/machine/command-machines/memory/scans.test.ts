@@ -53,6 +53,15 @@ test("a query gives the same result as on plain objects, and changes nothing", a
   );
 });
 
+test.each<[string, (state: State) => unknown]>([
+  ["a date", ({ date }) => date.setTime(5)],
+  ["bytes", ({ bytes }) => bytes.fill(5)],
+])("a query that changes only %s gets that change in its result", async (_, change) => {
+  const { queries } = await scanned();
+  const program = (state: State) => [change(state), state];
+  expect(encodeValue(await queries.run(program))).toBe(encodeValue(program(initial())));
+});
+
 test("an object keeps its identity during a scan", async () => {
   const rows = Array.from({ length: 2_000 }, (_, n) => ({ n }));
   const { queries } = await standalone(
