@@ -84,8 +84,11 @@ test("paging returns every group, or every unhealthy group, exactly once", () =>
     fc.integer({ min: 0, max: 5 }),
     fc.boolean(),
     (groups, limit, unhealthy) => {
-      const isUnhealthy = ({ state, leaderId }: GroupView) =>
-        state === "failed" || state === "removed" || (state === "running" && leaderId === undefined);
+      // The data of group 0 stays on a process that has left that group.
+      const isUnhealthy = ({ id, state, leaderId }: GroupView) =>
+        state === "failed" ||
+        (state === "removed" && id !== 0n) ||
+        (state === "running" && leaderId === undefined);
       const expected = unhealthy ? groups.filter(isUnhealthy) : groups;
       const seen: GroupPage["groups"][number][] = [];
       let fromId = 0n;
