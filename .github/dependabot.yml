@@ -17,23 +17,6 @@ updates:
       # The types must stay those of the oldest supported Node.js.
       - dependency-name: "@types/node"
         update-types: ["version-update:semver-major"]
-      # Later versions of these need a newer Node.js than 20. See docs/internals/dependencies.md.
-      - dependency-name: p-queue
-        update-types: ["version-update:semver-major"]
-      - dependency-name: commander
-        update-types: ["version-update:semver-major"]
-      - dependency-name: vitest
-        update-types: ["version-update:semver-major"]
-      - dependency-name: "@vitest/*"
-        update-types: ["version-update:semver-major"]
-      - dependency-name: "@stryker-mutator/*"
-        update-types: ["version-update:semver-major"]
-      - dependency-name: "@bufbuild/protoc-gen-es"
-        versions: [">=2.14.0"]
-      - dependency-name: "@connectrpc/*"
-        versions: [">=2.2.0"]
-      - dependency-name: light-my-request
-        versions: [">6.6.0"]
 
   - package-ecosystem: github-actions
     directory: /

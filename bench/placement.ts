@@ -223,7 +223,7 @@ async function joined(leader: Server, newNode: Server): Promise<void> {
   try {
     await there?.addLearner(BigInt(newNode.id), newNode.endpoint);
     // A linearizable read succeeds only once the node has caught up. It fails at once until the node learns that it was added.
-    for (const startedMs = performance.now(); ; ) {
+    for (const startedMs = performance.now(); ;) {
       try {
         await here?.get("-", { deadlineMs: JOIN_LIMIT_MS });
         return;

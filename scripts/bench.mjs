@@ -26,7 +26,7 @@ try {
     alias: { "raft-node": join(root, "src", "index.ts") },
     platform: "node",
     format: "esm",
-    target: "node20",
+    target: "node26",
     // Ignores tsconfig.json, which maps lmdb to its types.
     tsconfigRaw: {},
     sourcemap: "inline",

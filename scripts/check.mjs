@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { checkLastRelease } from "./last-release.mjs";
-import { versionsOf, withNewestConnect, withNewestNode } from "./newest.mjs";
+import { versionsIn, withOldestConnect } from "./oldest-connect.mjs";
 import { CHECKOUT, runProgram, runTool } from "./run-tool.mjs";
 import { STATIC_CHECKS } from "./static-checks.mjs";
 import { REPORT_FLAGS, readTestReport } from "./test-report.mjs";
@@ -17,15 +17,13 @@ const MAX_FAILURES_SHOWN = 10;
 const { CHECK_COMMAND = "npm run check --", CHECK_SKIPPED = "" } = process.env;
 /** The file with which the description of a test's failure begins. */
 const FAILED_FILE = /^test\/\S+\.test\.ts/;
-const ARCHIVE_TESTS = "test/e2e/package.e2e.test.ts";
 /** These steps run the manual's commands as printed, and some of those call curl. */
-const STEPS_WITH_CURL = ["archive", "e2e", "release"];
-
-const newestNode = lazily(() => withNewestNode(CHECKOUT, scratch));
-const newestConnect = lazily(async () => withNewestConnect(await newestNode(), scratch, flags));
+const STEPS_WITH_CURL = ["e2e", "release"];
+/** The step e2e includes these tests, so they run only if they are named. */
+const NAMED_ONLY = ["smoke"];
 
 /**
- * Each step runs an npm script, or only some of its `paths` and `titles`. Without `prepare`, it uses this checkout and this Node.js.
+ * Each step runs an npm script, or only some of its `paths` and `titles`. Without `prepare`, it uses this checkout.
  * Tests with real clocks leave the cores idle while they wait. A step without tight deadlines can use that time: it starts in the
  * background with the step that `beside` names, if that is selected too.
  */
@@ -33,19 +31,19 @@ const TEST_STEPS = {
   test: { script: "test" },
   smoke: {
     script: "test:e2e",
-    paths: [ARCHIVE_TESTS, "test/e2e/failover.e2e.test.ts"],
+    paths: ["test/e2e/package.e2e.test.ts", "test/e2e/failover.e2e.test.ts"],
     titles: ["when installed from a release archive", "when the leader is killed"],
   },
-  rpc: { script: "test:cluster", paths: ["test/rpc/", "test/client/", "test/protocol/"] },
-  // An installation from git takes minutes, and the step e2e makes one.
-  archive: { script: "test:e2e", paths: [ARCHIVE_TESTS], titles: ["^(?!.*from git)"], beside: "rpc" },
-  "test-newest": { script: "test", prepare: newestConnect },
-  cluster: { script: "test:cluster", prepare: newestConnect },
-  e2e: { script: "test:e2e", prepare: newestConnect },
-  browser: { script: "test:browser", prepare: newestConnect, mayAllSkip: !process.env.CHROMIUM },
-  // The image runs the newest Node.js with the Connect of the lock file, which the released command has bundled.
-  long: { script: "test:long", prepare: newestNode },
-  search: { script: "test:search", prepare: newestNode, beside: "cluster" },
+  rpc: {
+    script: "test:cluster",
+    paths: ["test/rpc/", "test/client/", "test/protocol/"],
+    prepare: () => withOldestConnect(CHECKOUT, scratch),
+  },
+  cluster: { script: "test:cluster" },
+  e2e: { script: "test:e2e" },
+  browser: { script: "test:browser", mayAllSkip: !process.env.CHROMIUM },
+  long: { script: "test:long" },
+  search: { script: "test:search", beside: "cluster" },
 };
 
 /** `run` resolves with the numbers of passed and skipped tests, and a description of each failure. */
@@ -73,24 +71,22 @@ function parse() {
     const options = {
       "no-tests": { type: "boolean" },
       only: { type: "string", multiple: true },
-      unpinned: { type: "boolean" },
     };
     const { values, positionals } = parseArgs({ options, allowPositionals: true });
     const unknown = positionals.find((name) => !NAMES.includes(name));
     if (unknown !== undefined) throw new Error(`there is no step named "${unknown}"`);
     if (values["no-tests"]) return { flags: values, names: ["static"] };
-    return { flags: values, names: positionals.length > 0 ? positionals : NAMES };
+    if (positionals.length > 0) return { flags: values, names: positionals };
+    return { flags: values, names: NAMES.filter((name) => !NAMED_ONLY.includes(name)) };
   } catch (error) {
     console.error(error.message);
-    console.error(
-      `usage: npm run check -- [STEP...] [--only PATH]... [--unpinned]\nsteps: ${NAMES.join(", ")}`,
-    );
+    console.error(`usage: npm run check -- [STEP...] [--only PATH]...\nsteps: ${NAMES.join(", ")}`);
     process.exit(2);
   }
 }
 
 async function runAll() {
-  if (!existsSync(join(CHECKOUT.folder, "node_modules", "typescript"))) {
+  if (!existsSync(join(CHECKOUT, "node_modules", "typescript"))) {
     console.error("The dependencies are not installed: run `npm ci` first.");
     return 1;
   }
@@ -129,9 +125,7 @@ function commandToRepeat({ name, failures }) {
   const selectsFiles =
     !files.has(undefined) && files.size <= MAX_FAILURES_SHOWN && TEST_STEPS[name]?.titles === undefined;
   const paths = selectsFiles ? [...files] : (flags.only ?? []);
-  const words = [CHECK_COMMAND, name, ...paths.map((path) => `--only ${path}`)];
-  if (flags.unpinned) words.push("--unpinned");
-  return words.join(" ");
+  return [CHECK_COMMAND, name, ...paths.map((path) => `--only ${path}`)].join(" ");
 }
 
 async function runSteps(steps) {
@@ -207,29 +201,20 @@ async function runTests(name, backgroundLog) {
   const { script, prepare, mayAllSkip, ...selection } = TEST_STEPS[name];
   const { paths = [], titles = [] } = flags.only ? { paths: flags.only } : selection;
   // Vitest ignores a path that matches nothing, as long as another one matches.
-  const missing = paths.find((path) => !existsSync(join(CHECKOUT.folder, path)));
+  const missing = paths.find((path) => !existsSync(join(CHECKOUT, path)));
   if (missing !== undefined) throw new Error(`${missing} does not exist`);
-  const setup = (await prepare?.()) ?? CHECKOUT;
-  const { scripts } = JSON.parse(readFileSync(join(setup.folder, "package.json"), "utf8"));
+  const checkout = prepare?.() ?? CHECKOUT;
+  const { scripts } = JSON.parse(readFileSync(join(checkout, "package.json"), "utf8"));
   const report = join(scratch, `${name}.json`);
   const args = [...scripts[script].split(" ").slice(1), ...paths, ...REPORT_FLAGS, `--outputFile=${report}`];
   if (titles.length > 0) args.push(`--testNamePattern=${titles.join("|")}`);
   if (backgroundLog !== undefined) args.push("--no-file-parallelism");
-  const succeeded = await runTool("vitest/vitest.mjs", args, { setup, backgroundLog });
+  const succeeded = await runTool("vitest/vitest.mjs", args, { checkout, backgroundLog });
   const { passed, skipped, failures } = readTestReport(report);
   if (failures.length === 0) {
     const least = mayAllSkip ? 0 : Math.max(titles.length, 1);
     if (!succeeded) failures.push("Vitest failed outside of any test; see its output above");
     else if (passed < least) failures.push(`${passed} tests ran, but the step needs at least ${least}`);
   }
-  return { passed, skipped: titles.length > 0 ? 0 : skipped, failures, versions: versionsOf(setup) };
-}
-
-/** Returns a function that calls `create` once, and always gives its result or its error. */
-function lazily(create) {
-  let result;
-  return () => {
-    result ??= Promise.resolve().then(create);
-    return result;
-  };
+  return { passed, skipped: titles.length > 0 ? 0 : skipped, failures, versions: versionsIn(checkout) };
 }

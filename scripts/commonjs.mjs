@@ -9,7 +9,7 @@ import { licenses } from "./licenses.mjs";
 
 const BUNDLE = "dist/commonjs.cjs";
 /** ESM-only packages are bundled, with their licenses. All others stay external. */
-const MODULE_ONLY = /^(p-queue|p-timeout|eventemitter3)$/;
+const MODULE_ONLY = /^p-queue$/;
 
 /**
  * Jest gives each test file its own globals, so errors from Node.js itself are not `instanceof Error` there. `moduleUrl` is one
@@ -33,7 +33,7 @@ export async function writeCommonJs(root) {
     bundle: true,
     format: "cjs",
     platform: "node",
-    target: "node20",
+    target: "node26",
     define: { "import.meta.url": "moduleUrl" },
     metafile: true,
     write: false,

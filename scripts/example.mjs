@@ -42,7 +42,7 @@ const interruption = new Promise((resolve) => {
   process.stdout.on("error", () => resolve(1));
 });
 
-/** Compiles the example into a project of its own, because Node.js 20 runs no TypeScript. */
+/** Compiles the example into a project of its own, which imports the package as a user does. */
 function install(entryPoints) {
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(root, join(folder, "node_modules/raft-node"), "junction");

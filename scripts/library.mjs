@@ -36,7 +36,7 @@ export async function bundleLibrary(root) {
     tsconfigRaw: {},
     format: "esm",
     platform: "node",
-    target: "node20",
+    target: "node26",
     metafile: true,
     write: false,
     logLevel: "error",

@@ -7,31 +7,25 @@ import { constants, getPriority, setPriority } from "node:os";
 import { delimiter, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
-/** This checkout, with the Node.js that runs this script. */
-export const CHECKOUT = {
-  folder: dirname(dirname(fileURLToPath(import.meta.url))),
-  node: process.execPath,
-  path: process.env.PATH ?? "",
-};
+export const CHECKOUT = dirname(dirname(fileURLToPath(import.meta.url)));
 
 /** A tool in the background yields to the others, but still gets enough of two busy cores to meet its timeouts. */
 const BACKGROUND_NICENESS = 5;
 
 /** Like `runProgram`, for a tool's path in node_modules. */
 export function runTool(script, args, options = {}) {
-  const { folder } = options.setup ?? CHECKOUT;
-  return runProgram(join(folder, "node_modules", script), args, options);
+  return runProgram(join(options.checkout ?? CHECKOUT, "node_modules", script), args, options);
 }
 
 /** Returns whether the program for Node.js has succeeded. With `backgroundLog`, it writes to that file, and has a lower priority. */
-export async function runProgram(file, args, { setup = CHECKOUT, cwd = setup.folder, backgroundLog } = {}) {
-  const modules = join(setup.folder, "node_modules");
+export async function runProgram(file, args, { checkout = CHECKOUT, cwd = checkout, backgroundLog } = {}) {
+  const modules = join(checkout, "node_modules");
   const output = backgroundLog === undefined ? "inherit" : openSync(backgroundLog, "w");
-  const child = spawn(setup.node, [file, ...args], {
+  const child = spawn(process.execPath, [file, ...args], {
     cwd,
     stdio: ["ignore", output, output],
     // The compiler is written in Go, and is faster if it collects garbage less often.
-    env: { GOGC: "200", ...process.env, PATH: `${join(modules, ".bin")}${delimiter}${setup.path}` },
+    env: { GOGC: "200", ...process.env, PATH: `${join(modules, ".bin")}${delimiter}${process.env.PATH}` },
   });
   if (backgroundLog !== undefined) {
     closeSync(output);

@@ -114,7 +114,7 @@ export async function bundleSimulator({ entry, outfile, replaced }) {
     packages: "external",
     platform: "node",
     format: "esm",
-    target: "node20",
+    target: "node26",
     sourcemap: "inline",
     logLevel: "error",
     plugins: [simulatedModules(), changedFiles(replaced)],

@@ -27,7 +27,7 @@ async function load(entry) {
     tsconfigRaw: {},
     platform: "node",
     format: "esm",
-    target: "node20",
+    target: "node26",
     sourcemap: "inline",
     logLevel: "error",
   });

@@ -23,30 +23,26 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: lts/*
+          node-version: "26"
           cache: npm
       - run: npm ci
       - run: npm run check -- static
 
   test:
-    name: npm test (${{ matrix.os }}, Node ${{ matrix.node }})
+    name: npm test (${{ matrix.os }})
     runs-on: ${{ matrix.os }}
     timeout-minutes: 20
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-latest]
-        node: ["20", "22", "24", "26"]
-        include:
-          - { os: macos-latest, node: lts/* }
-          - { os: windows-latest, node: lts/* }
+        os: [ubuntu-latest, macos-latest, windows-latest]
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: ${{ matrix.node }}
+          node-version: "26"
           cache: npm
       - run: npm ci
       - run: npm test
@@ -58,7 +54,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [smoke rpc archive, test-newest browser, cluster, e2e, long, search, release site]
+        steps: [rpc browser, cluster, e2e, long, search, release site]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -67,10 +63,12 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v5
         with:
-          # .ci/run installs the newest version beside the oldest.
-          node-version: "20"
+          node-version: "26"
           cache: npm
-      - run: sudo apt-get update && sudo apt-get install -y zsh fish python3-venv
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - run: sudo apt-get update && sudo apt-get install -y zsh fish
       - run: .ci/run ${{ matrix.steps }}
         env:
           CHROMIUM: /usr/bin/google-chrome

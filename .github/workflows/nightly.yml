@@ -59,7 +59,7 @@ jobs:
           node-version: "26"
           check-latest: true
           cache: npm
-      - run: npm ci
-      - run: npm run check -- test-newest cluster e2e browser --unpinned
+      - run: rm package-lock.json && npm install
+      - run: npm run check -- test cluster e2e browser
         env:
           CHROMIUM: /usr/bin/google-chrome

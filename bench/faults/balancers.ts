@@ -62,7 +62,7 @@ export async function openRequestBalancer(choose: () => Member | undefined): Pro
     sessions.set(port, session);
     return session;
   };
-  const server = createServer().on("stream", (stream, headers) => {
+  const server = createServer().on("stream", (stream: ServerHttp2Stream, headers) => {
     forward(stream, headers, sessionTo(choose()?.listenPort ?? 0));
   });
   const [port] = await freePorts(1);

@@ -29,7 +29,7 @@ export const machine = defineDatabase({
     work: {
       input: z.number(),
       apply({ rows }, commandMs, { index }) {
-        for (const endMs = performance.now() + commandMs; performance.now() < endMs; );
+        for (const endMs = performance.now() + commandMs; performance.now() < endMs;);
         rows.put(0, { owner: `worker-${index}` });
       },
     },

@@ -55,7 +55,7 @@ function handlersOf({ node, metrics, writer }: Workload, memory: PeakMemory): Ha
     position: async () => ({ leads: node.isLeader, applied: Number(node.status().applied) }),
     peakMemory: async () => memory.take(),
     proposeWhenLeading: async () => {
-      for (waiting = true; waiting; ) {
+      for (waiting = true; waiting;) {
         if (node.isLeader) {
           const ledAtMs = Date.now();
           try {

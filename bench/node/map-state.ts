@@ -33,7 +33,7 @@ export class MapState implements MemoryState {
 
   restore(snapshot: Buffer): void {
     this.#values.clear();
-    for (let at = 0; at < snapshot.length; ) {
+    for (let at = 0; at < snapshot.length;) {
       const end = at + LENGTH_BYTES + snapshot.readUInt32BE(at);
       this.apply(snapshot.subarray(at + LENGTH_BYTES, end));
       at = end;

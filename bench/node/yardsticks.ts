@@ -2,7 +2,7 @@
 
 import { spawn } from "node:child_process";
 import { mkdtemp, open, rm } from "node:fs/promises";
-import { type ClientHttp2Session, connect, createServer } from "node:http2";
+import { type ClientHttp2Session, connect, createServer, type ServerHttp2Stream } from "node:http2";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { cpuSecondsOf } from "../process-usage.js";
@@ -43,7 +43,7 @@ export async function bareFsync(report: Report): Promise<void> {
 /** Responds to every call with an empty body. Runs in its own process. */
 export function runEchoServer(): void {
   const server = createServer();
-  server.on("stream", (stream) => {
+  server.on("stream", (stream: ServerHttp2Stream) => {
     stream.on("error", () => {});
     stream.resume();
     stream.on("end", () => stream.respond({ ":status": 200 }, { endStream: true }));

@@ -30,7 +30,7 @@ const machine = defineMachine({
     work: {
       input: z.number(),
       apply(state, handlerMs) {
-        for (const endMs = performance.now() + handlerMs; performance.now() < endMs; );
+        for (const endMs = performance.now() + handlerMs; performance.now() < endMs;);
         state.count += 1;
       },
     },

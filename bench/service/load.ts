@@ -29,7 +29,7 @@ export async function runLoad(service: Service, nodeId: number, load: Load): Pro
   function* allArguments(): Generator<number> {
     if (seconds === undefined) for (let next = first + nodeId - 1; next < range; next += NODES) yield next;
     else
-      for (const endMs = performance.now() + 1_000 * seconds; performance.now() < endMs; )
+      for (const endMs = performance.now() + 1_000 * seconds; performance.now() < endMs;)
         yield randomBelow(range);
   }
   const durations: number[] = [];

@@ -23,13 +23,7 @@ export interface Partition {
 }
 
 export type Operation =
-  | "writeBroker"
-  | "createTopic"
-  | "changePartition"
-  | "nextId"
-  | "readBroker"
-  | "readTopic"
-  | "countLed";
+  "writeBroker" | "createTopic" | "changePartition" | "nextId" | "readBroker" | "readTopic" | "countLed";
 
 /** The argument is the number of a broker or topic. */
 export type Service = (operation: Operation, argument: number) => Promise<unknown>;

@@ -53,7 +53,7 @@ export class Run {
       await writeFile(this.#slowDownFile(member.settings), "");
     await this.#warmUp();
     const samples: Sample[] = [];
-    for (const endMs = performance.now() + 1_000 * seconds; performance.now() < endMs; ) {
+    for (const endMs = performance.now() + 1_000 * seconds; performance.now() < endMs;) {
       if (followerPauseMs !== undefined && samples.length % 2 === 1) await pause(follower, followerPauseMs);
       if (followerDownMs !== undefined && samples.length === SAMPLES_BEFORE_KILL)
         await this.#restart(follower, followerDownMs);

@@ -30,7 +30,7 @@ export async function bundleTests(root, sourceFiles, testFiles, contents) {
     write: false,
     platform: "node",
     format: "cjs",
-    target: "node20",
+    target: "node26",
     logLevel: "error",
     plugins: [{ name: "mutation", setup: (plugin) => replaceFiles(plugin, root, contents) }],
   });

@@ -94,7 +94,7 @@ export class ProcessOutput implements Output {
     }
     // Node's stdout stream for files treats a partial write as complete when the disk is nearly full.
     try {
-      for (let written = 0; written < bytes.length; ) written += writeSync(STDOUT, bytes, written);
+      for (let written = 0; written < bytes.length;) written += writeSync(STDOUT, bytes, written);
     } catch (error) {
       if (!(error instanceof Error)) throw error;
       this.#failure = error;

@@ -88,7 +88,7 @@ export async function runNode(
     unwatch();
     process.off("SIGHUP", reload);
     signals.release();
-    if (process.connected) process.disconnect();
+    if (process.connected) process.disconnect?.();
     // A thread that is stuck in disk I/O would keep the process alive forever. The timer itself does not.
     setTimeout(() => process.exit(), FORCED_EXIT_MS).unref();
   }

@@ -158,8 +158,7 @@ const CONFIG_NAMES: readonly string[] = Object.keys({
 
 /** How a node finds its place in the cluster. */
 type CheckedPlace =
-  | { readonly id: NodeId; readonly members: ReadonlyMap<NodeId, string> }
-  | AddressListOptions;
+  { readonly id: NodeId; readonly members: ReadonlyMap<NodeId, string> } | AddressListOptions;
 
 export type CheckedPlacementConfig = CheckedSettings & CheckedPlace;
 

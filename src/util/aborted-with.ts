@@ -4,8 +4,7 @@ import { onAbortOf } from "./shared-signal.js";
 
 /**
  * Returns a controller that also aborts when any of `signals` does, with that signal's reason. Always abort it when done, to
- * remove its listeners. `AbortSignal.any` is avoided because Node.js 20 retains memory for each result as long as the source
- * signals live.
+ * remove its listeners.
  */
 export function abortedWith(...signals: readonly (AbortSignal | undefined)[]): AbortController {
   const own = new AbortController();

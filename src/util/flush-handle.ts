@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 
 /** The handle must stay open until the flush has ended. */
 export function flushHandle(handle: FileHandle, method: "sync" | "datasync" = "sync"): Promise<void> {
-  // The permission model of Node.js 20 allows only the handle's own methods.
+  // Node's permission model allows only the handle's own methods.
   if (process.versions["pnp"] === undefined) return handle[method]();
   return promisify(method === "sync" ? fsync : fdatasync)(handle.fd);
 }

@@ -46,7 +46,7 @@ export function boundsAfter(bounds: Bounds, { rows, more }: Chunk<unknown>): Bou
 export function mergeChunks<V>(upper: Chunk<V>, lower: Chunk<V>, { reverse }: Bounds): Chunk<V> {
   if (upper.rows.length === 0) return lower;
   const rows: Row<V>[] = [];
-  for (let up = 0, low = 0; ; ) {
+  for (let up = 0, low = 0; ;) {
     const above = upper.rows[up];
     const below = lower.rows[low];
     if ((above === undefined && upper.more) || (below === undefined && lower.more))

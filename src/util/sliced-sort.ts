@@ -13,7 +13,7 @@ export function* sortInSlices<T extends object>(
   const left = yield* sortInSlices(items.slice(0, middle), compare);
   const right = yield* sortInSlices(items.slice(middle), compare);
   const sorted: T[] = [];
-  for (let inLeft = 0, inRight = 0; ; ) {
+  for (let inLeft = 0, inRight = 0; ;) {
     const a = left[inLeft];
     const b = right[inRight];
     if (a === undefined || b === undefined) return sorted.concat(left.slice(inLeft), right.slice(inRight));

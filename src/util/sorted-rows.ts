@@ -60,7 +60,7 @@ export class SortedRows<R extends { readonly key: string }> {
 /** The index of the first item whose key is not below `key`, in items that are sorted by key. */
 function lowerBound(items: readonly { readonly key: string }[], key: string): number {
   let low = 0;
-  for (let high = items.length; low < high; ) {
+  for (let high = items.length; low < high;) {
     const middle = (low + high) >>> 1;
     if ((items[middle]?.key ?? key) < key) low = middle + 1;
     else high = middle;

@@ -1,11 +1,11 @@
 // Checks write ids against a simple model. The store may forget a write's result only after the write has finished.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { WriteIds } from "../../src/client/write-ids.js";
 import { propertyRuns } from "../support/property.js";
 
-test("a write id carries the oldest write in flight and the newest known revision", () => {
+test("a write id carries the oldest write in flight and the newest known revision", async () => {
   const steps = fc.array(
     fc.oneof(fc.constant("begin" as const), fc.nat({ max: 5 }), fc.bigInt({ min: 0n, max: 9n })),
   );
@@ -29,7 +29,7 @@ test("a write id carries the oldest write in flight and the newest known revisio
       expect(ids.knownRevision).toBe(known);
     }
   };
-  fc.assert(fc.property(steps, run), propertyRuns(200));
+  await fc.assert(fc.property(steps, run), propertyRuns(200));
 });
 
 test("all writes of a client share a client id that is unique to it", () => {

@@ -16,7 +16,7 @@ const machine = defineMachine({
     },
     exhaust: {
       apply: () => {
-        for (const held = []; ; ) held.push(new Array(100_000).fill(0.5));
+        for (const held = []; ;) held.push(new Array(100_000).fill(0.5));
       },
     },
     spin: {

@@ -1,7 +1,7 @@
 import { execFile } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { propertyRuns } from "../support/property.js";
 import { smallHeap } from "../support/small-heap.js";
@@ -13,7 +13,10 @@ const ENDLESS = 2 ** 32 - 1;
 test("hostile commands are rolled back without exhausting a heap of 400 MiB", async () => {
   const runs = propertyRuns(8);
   const shape = fc.nat(3);
-  const random = fc.sample(fc.tuple(fc.constantFrom(...ATTACKS), fc.constantFrom(1, 20, 2_000), shape), runs);
+  const random = await fc.sample(
+    fc.tuple(fc.constantFrom(...ATTACKS), fc.constantFrom(1, 20, 2_000), shape),
+    runs,
+  );
   const endless = ATTACKS.map((attack) => [attack, ENDLESS, { write: 1, raise: 3 }[attack] ?? 0]);
   const attacks = JSON.stringify([...endless, ...random]);
   const { stdout } = await promisify(execFile)(process.execPath, [...smallHeap(400), CHILD, attacks]);

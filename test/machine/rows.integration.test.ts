@@ -1,6 +1,6 @@
 // Compares the shortcuts on a row's way to the disk with plain definitions of what they must give.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { ChangeHistory } from "../../src/machine/feed/change-history.js";
 import { decodeHistory, StoredHistory } from "../../src/machine/feed/stored-history.js";
@@ -17,8 +17,8 @@ import { finish } from "../../src/util/work.js";
 import { propertyRuns } from "../support/property.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
-test("a number in a key is its big-endian double, with the sign bit or all bits flipped", () => {
-  fc.assert(
+test("a number in a key is its big-endian double, with the sign bit or all bits flipped", async () => {
+  await fc.assert(
     fc.property(fc.oneof(fc.double({ noNaN: true }), fc.integer(), fc.maxSafeInteger()), (number) => {
       const double = Buffer.alloc(8);
       double.writeDoubleBE(number + 0);
@@ -35,8 +35,8 @@ test("a gap in a tuple key is skipped", () => {
   expect(encodeKey(Object.assign([1], { 2: "a" }))).toBe(encodeKey([1, "a"]));
 });
 
-test("a row of any length costs the budget for each of its commas and opening brackets", () => {
-  fc.assert(
+test("a row of any length costs the budget for each of its commas and opening brackets", async () => {
+  await fc.assert(
     fc.property(fc.string({ unit: fc.constantFrom(...',{[]}"aЬ'), maxLength: 300 }), (text) => {
       const [commas, objects] = [text.split(",").length - 1, text.split(/[[{]/).length - 1];
       expect(stepsToEncode(text)).toBe(commas + 10 * objects);
@@ -56,7 +56,7 @@ test("a file returns texts of any length unchanged, by key and in a scan", async
   expect(records.map(([key]) => store.get(key))).toEqual(texts);
 });
 
-test("the stored history of a database has each entry without the records that are no rows", () => {
+test("the stored history of a database has each entry without the records that are no rows", async () => {
   const change = fc
     .tuple(
       fc.constantFrom(RecordKind.table, RecordKind.index, RecordKind.catalog),
@@ -68,7 +68,7 @@ test("the stored history of a database has each entry without the records that a
   const command = encodeCommand(id, 5, "", "put", "1");
   const entryOf = (changes: readonly RecordChange[]) =>
     encodeWrites({ index: 1n, id: "t", base: "", command, outcome: "A7", changes });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.array(change, { maxLength: 6 }), { maxLength: 4 }), (entries) => {
       const history = new ChangeHistory({ maxChanges: 10, maxBytes: 1e6 });
       for (const [at, changes] of entries.entries())

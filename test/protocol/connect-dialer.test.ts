@@ -2,7 +2,7 @@
 // made, so nothing connects.
 
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { type FailureClass, TransportError } from "../../src/rpc/transport-errors.js";
@@ -14,7 +14,7 @@ const ADDRESSES = [1, 2, 3, 4, 5].map((number) => `127.0.0.1:700${number}`);
 
 test("a dialler keeps the most recently dialled nodes, with dial or dialAnew", async () => {
   const dial = fc.record({ address: fc.constantFrom(...ADDRESSES), isAnew: fc.boolean() });
-  const property = fc.asyncProperty(fc.array(dial, { maxLength: 40 }), async (dials) => {
+  const property = fc.property(fc.array(dial, { maxLength: 40 }), async (dials) => {
     const clock = new ManualClock();
     const dialer = new ConnectDialer({ clock, maxSessions: MAX_SESSIONS });
     /** Ordered from least to most recently used. */

@@ -1,7 +1,7 @@
 // Property tests always run the same cases, unless PROPERTY_SEED or PROPERTY_RUNS is set. PROPERTY_FACTOR multiplies the number
 // of runs (`npm run test:properties`). On failure, fast-check prints the seed and the smallest counterexample.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 const DEFAULT_SEED = 4_321;
 const DEFAULT_RUNS = 1_000;

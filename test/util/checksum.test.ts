@@ -1,6 +1,6 @@
 // The native CRC-32 matches the table-based one, including for empty chunks.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { rowChecksum } from "../../src/raft/storage/state/row-checksum.js";
 import { crc32 } from "../../src/util/checksum.js";
@@ -23,9 +23,9 @@ test("both implementations compute the standard CRC-32, whole or incrementally",
   }
 });
 
-test("a row of any length has the standard CRC-32 of its key and body", () => {
+test("a row of any length has the standard CRC-32 of its key and body", async () => {
   const bytes = (maxLength: number) => fc.uint8Array({ maxLength }).map((array) => Buffer.from(array));
-  fc.assert(
+  await fc.assert(
     fc.property(bytes(30), bytes(400), bytes(5), (key, body, rest) => {
       const expected = crc32(Buffer.concat([key, body]));
       expect(rowChecksum(key, body)).toBe(expected);

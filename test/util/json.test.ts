@@ -1,7 +1,7 @@
 // Node.js 24 and 26 change a key with an escape if an object with a similar key exists. Each test keeps such an object alive.
 
 import { StructSchema } from "@bufbuild/protobuf/wkt";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { StoredValue } from "../../src/client/store/values.js";
 import { StateDecoder } from "../../src/machine/command-machines/memory/state-decoder.js";
@@ -24,8 +24,8 @@ const { value } = fc.letrec((tie) => ({
   ),
 }));
 
-test("every value comes back as it was written, whatever was parsed before", () => {
-  fc.assert(
+test("every value comes back as it was written, whatever was parsed before", async () => {
+  await fc.assert(
     fc.property(fc.array(value), fc.constantFrom("", " \t\r"), (values, indent) => {
       const texts = values.map((value) => JSON.stringify({ "\\": value }, undefined, indent));
       expect(texts.map(parseJson).map((value) => JSON.stringify(value, undefined, indent))).toEqual(texts);

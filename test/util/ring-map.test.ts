@@ -1,13 +1,13 @@
 // RingMap is meant for increasing keys, but must match Map for any operations, however far apart the keys are.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { RingMap } from "../../src/util/ring-map.js";
 import { propertyRuns } from "../support/property.js";
 
-it("behaves like a Map", () => {
+it("behaves like a Map", async () => {
   const step = fc.record({ key: fc.nat(80), operation: fc.constantFrom("set", "set", "delete", "clear") });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), fc.constantFrom(8, 50, 256), (steps, maxSlots) => {
       const ring = new RingMap<string>(maxSlots);
       const model = new Map<number, string>();

@@ -4,7 +4,6 @@ import type { StateAgreement } from "../../gen/service_pb.js";
 import { type GroupId, maxOf, type NodeId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { countOf, type Finding, ok, problem } from "./finding.js";
-import { groupBy } from "./group-by.js";
 
 export interface ComparedReplica {
   readonly node: NodeId;
@@ -17,7 +16,7 @@ export interface ComparedReplica {
 const MAX_LISTED = 10;
 
 export function checkAgreement(replicas: readonly ComparedReplica[]): Finding[] {
-  const groups = [...groupBy(replicas, ({ group }) => group).values()];
+  const groups = [...Map.groupBy(replicas, ({ group }) => group).values()];
   const found = groups.flatMap((members) => [...members.flatMap(checkDivergence), ...checkDispute(members)]);
   if (found.length === 0) return describeAgreement(groups);
   if (found.length <= MAX_LISTED) return found;

@@ -29,7 +29,6 @@ import { fullNodeFinding } from "./check-space.js";
 import { checkLinks, checkStuckGroups } from "./check-stuck.js";
 import { tasksOfProcesses } from "./database-tasks.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
-import { groupBy } from "./group-by.js";
 import { type GroupView, type HostFacts, hasMajority, isRunning, named, viewsOf } from "./group-view.js";
 import { cannotServe } from "./impairment.js";
 import { highestCommit, lags } from "./lag.js";
@@ -107,7 +106,7 @@ function checkBootstraps(views: readonly GroupView[]): Finding[] {
     const says = bootstrapMismatch(reports.map((report) => ({ ...report, id: report.processId })));
     return says === undefined ? [] : { id, says };
   });
-  return [...groupBy(mismatched, ({ says }) => says)].map(([says, groups]) =>
+  return [...Map.groupBy(mismatched, ({ says }) => says)].map(([says, groups]) =>
     problem("identity", named(groups), says, remedy("bootstrappedDifferently")),
   );
 }
@@ -116,7 +115,7 @@ function checkImpairments(groups: readonly GroupReport[]): Finding[] {
   const impaired = groups.filter(
     ({ impairment, agreement }) => impairment !== "" && agreement?.quarantined !== true,
   );
-  const same = groupBy(impaired, ({ processId, impairment }) => `${processId} ${impairment}`);
+  const same = Map.groupBy(impaired, ({ processId, impairment }) => `${processId} ${impairment}`);
   return [...same.values()].flatMap((reports) => {
     const [first] = reports;
     return first === undefined ? [] : cannotServe(named(reports), `node ${first.processId}`, first.id, first);
@@ -172,7 +171,7 @@ function checkOpening(views: readonly GroupView[]): Finding[] {
         state === GroupState.OPENING && (voters.length === 0 || voters.includes(processId)),
     ),
   );
-  return [...groupBy(opening, ({ processId }) => processId)].map(([id, groups]) => {
+  return [...Map.groupBy(opening, ({ processId }) => processId)].map(([id, groups]) => {
     const says = `node ${id} has not opened ${groups.length === 1 ? "it" : "them"} yet`;
     return passing("opening", named(groups), says, remedy("awaitOperation"));
   });
@@ -200,7 +199,7 @@ function checkLeaders(views: readonly GroupView[]): Finding[] {
           isVoter: voters.includes(report.processId),
         })),
     );
-  for (const [says, groups] of groupBy(apart, (each) => each.says)) {
+  for (const [says, groups] of Map.groupBy(apart, (each) => each.says)) {
     const warn = groups.some(({ isVoter }) => isVoter) ? passing : warning;
     // A sleeping replica has not tried to reach its leader yet.
     const advice = groups.some(({ waits }) => waits) ? remedy("awaitOperation") : remedy("checkNetwork");
@@ -227,7 +226,7 @@ function checkLag(views: readonly GroupView[], earlierCommits: ReadonlyMap<bigin
       )
       .map(({ processId, applied }) => ({ id, processId, applied, commit }));
   });
-  return [...groupBy(behind, ({ processId }) => processId)].map(([id, groups]) => {
+  return [...Map.groupBy(behind, ({ processId }) => processId)].map(([id, groups]) => {
     const applied = groups.reduce((sum, group) => sum + group.applied, 0n);
     const commit = groups.reduce((sum, group) => sum + group.commit, 0n);
     const says = `node ${id} has applied ${applied} of ${commit} entries`;
@@ -241,7 +240,7 @@ function checkSnapshots(views: readonly GroupView[]): Finding[] {
     const receivers = leader?.snapshotReceivers.filter((receiver) => voters.includes(receiver)) ?? [];
     return receivers.map((receiver) => ({ id, receiver }));
   });
-  return [...groupBy(receiving, ({ receiver }) => receiver)].map(([id, groups]) =>
+  return [...Map.groupBy(receiving, ({ receiver }) => receiver)].map(([id, groups]) =>
     passing("peer", named(groups), `node ${id} is catching up from a snapshot`, remedy("awaitOperation")),
   );
 }

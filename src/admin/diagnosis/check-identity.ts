@@ -7,7 +7,6 @@ import { isSameAddress, isWildcardAddress } from "../../util/same-address.js";
 import { occupantOf, usesAddresses } from "./check-joining.js";
 import { byCluster, includeTwins, remedyForClusters } from "./clusters.js";
 import { type Finding, problem, warning } from "./finding.js";
-import { groupBy } from "./group-by.js";
 import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
 import { votersOf } from "./majority.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult } from "./node-result.js";
@@ -83,7 +82,7 @@ export function suspendedNode(subject: string, id: bigint, by: bigint): Finding 
 /** Finds members that were restored from different backups, or with different numbers of earlier restores. */
 export function checkOrigins(responses: readonly NodeResponse[]): Finding[] {
   const restored = responses.filter(({ metrics }) => metrics.stateOrigin !== 0n);
-  const alike = groupBy(restored, ({ metrics }) => metrics.stateOrigin);
+  const alike = Map.groupBy(restored, ({ metrics }) => metrics.stateOrigin);
   if (alike.size <= 1) return [];
   const each = [...alike.values()].map((some) => some.map(({ metrics }) => `node ${metrics.id}`).join(", "));
   return [
@@ -107,7 +106,7 @@ export interface ReplicaBootstrap {
 /** Describes which replicas of a group were bootstrapped differently. Returns undefined if they all agree. */
 export function bootstrapMismatch(replicas: readonly ReplicaBootstrap[]): string | undefined {
   const known = replicas.filter(({ bootstrapId }) => bootstrapId !== 0n);
-  const sides = [...groupBy(known, ({ bootstrapId }) => bootstrapId).values()].map((side) =>
+  const sides = [...Map.groupBy(known, ({ bootstrapId }) => bootstrapId).values()].map((side) =>
     side.map(({ id }) => id),
   );
   // A node's own response takes precedence over what its peers remember about it.

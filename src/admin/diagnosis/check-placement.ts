@@ -11,7 +11,6 @@ import { isRunningAt } from "../../protocol/operation-lease.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";
-import { groupBy } from "./group-by.js";
 import { type HostFacts, isClosedGroup0, named, viewsOf } from "./group-view.js";
 
 export type HostSurvey = HostFacts;
@@ -133,7 +132,7 @@ function checkLearners({ groups, directory, processes }: HostSurvey, led: readon
       .filter((learner) => empty.has(`${id} ${learner}`) && !snapshotReceivers.includes(learner))
       .map((learner) => ({ id, learner })),
   );
-  return [...groupBy(waiting, ({ learner }) => learner)].map(([id, some]) =>
+  return [...Map.groupBy(waiting, ({ learner }) => learner)].map(([id, some]) =>
     problem("members", named(some), `node ${id} was added, but has received no data`, remedy("checkNetwork")),
   );
 }
@@ -147,14 +146,14 @@ function checkZones({ processes, directory }: HostSurvey, led: readonly GroupRep
   const inactive = new Set(entries.filter(({ state }) => state !== ProcessState.ACTIVE).map(({ id }) => id));
   const available = new Set([...zones.keys()].filter((id) => !inactive.has(id)).map(zoneOf)).size;
   const crowded = led.flatMap(({ id, voters }) => {
-    const byZone = [...groupBy(voters, zoneOf)].sort(([, a], [, b]) => b.length - a.length);
+    const byZone = [...Map.groupBy(voters, zoneOf)].sort(([, a], [, b]) => b.length - a.length);
     const [zone, sharing = []] = byZone[0] ?? [];
     const canImprove = byZone.length < available;
     // With a single zone there is nothing to keep apart.
     const isAtRisk = available > 1 && sharing.length * 2 >= voters.length;
     return sharing.length > 1 && (canImprove || isAtRisk) ? { id, zone, canImprove } : [];
   });
-  return [...groupBy(crowded, ({ zone, canImprove }) => `${canImprove} ${zone}`).values()].map((some) =>
+  return [...Map.groupBy(crowded, ({ zone, canImprove }) => `${canImprove} ${zone}`).values()].map((some) =>
     warning(
       "zones",
       named(some),

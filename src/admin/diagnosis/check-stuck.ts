@@ -3,7 +3,6 @@
 import type { MetricsResponse } from "../../gen/service_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { type Finding, problem } from "./finding.js";
-import { groupBy } from "./group-by.js";
 import { type GroupView, named } from "./group-view.js";
 
 export function checkStuckNodes(replicas: readonly MetricsResponse[]): Finding[] {
@@ -20,7 +19,7 @@ export function checkStuckGroups(views: readonly GroupView[]): Finding[] {
     const receivers = reports.flatMap(({ snapshotReceivers }) => snapshotReceivers);
     return reports.filter((report) => isOnlyStuck(report) && !receivers.includes(report.processId));
   });
-  const same = groupBy(replicas, ({ processId, stuck }) => `node ${processId} is stuck: ${stuck}`);
+  const same = Map.groupBy(replicas, ({ processId, stuck }) => `node ${processId} is stuck: ${stuck}`);
   return [...same].map(([says, groups]) => problem("stuck", named(groups), says, remedy("stuck")));
 }
 

@@ -7,7 +7,6 @@ import {
   type ProcessDirectory,
   type ProcessReport,
 } from "../../gen/service_pb.js";
-import { groupBy } from "./group-by.js";
 import { allVoters, countVoters, type Voters } from "./majority.js";
 
 export interface HostFacts {
@@ -36,7 +35,7 @@ export interface GroupView extends Voters {
 const SHOWN_IDS = 3;
 
 export function viewsOf(reports: readonly GroupReport[]): GroupView[] {
-  return [...groupBy(reports, ({ id }) => id).values()].map(viewOf);
+  return [...Map.groupBy(reports, ({ id }) => id).values()].map(viewOf);
 }
 
 function viewOf(reports: readonly GroupReport[]): GroupView {

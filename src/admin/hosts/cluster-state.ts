@@ -17,7 +17,6 @@ import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
 import { firstEntry } from "../../server/host/directory/directory.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import type { IdentifiedNode } from "../diagnosis/clusters.js";
-import { groupBy } from "../diagnosis/group-by.js";
 import { isClosedGroup0, isRunning } from "../diagnosis/group-view.js";
 
 export interface ClusterProcess {
@@ -70,7 +69,7 @@ export function clusterStateOf({ processes: reports, groups, directory }: HostSu
   return {
     clusterId: reports.find(({ metrics }) => metrics !== undefined)?.metrics?.clusterId ?? "",
     processes,
-    groups: [...groupBy(groups, ({ id }) => id)].map(([id, some]) => groupOf(id, some)),
+    groups: [...Map.groupBy(groups, ({ id }) => id)].map(([id, some]) => groupOf(id, some)),
     lastOperation: directory?.operation,
   };
 }

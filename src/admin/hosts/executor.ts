@@ -13,7 +13,6 @@ import { remedy } from "../../raft/remedies/remedy.js";
 import { requireDialable } from "../../rpc/dialing/address.js";
 import { type ClientTls, clientTls } from "../../rpc/dialing/tls.js";
 import { shown } from "../../util/shown.js";
-import { groupBy } from "../diagnosis/group-by.js";
 import { type ClusterState, groupsKeptBy, silentProcesses } from "./cluster-state.js";
 import { runTask } from "./group-task.js";
 import {
@@ -233,7 +232,7 @@ class Run {
 
   #adopt({ changes, problems, unfinished }: TaskPlan): void {
     this.#total = this.#changed + changes.length + problems.length;
-    this.#open = new Map(groupBy(unfinished, ({ group }) => group));
+    this.#open = new Map(Map.groupBy(unfinished, ({ group }) => group));
   }
 
   #result({ problems }: TaskPlan): HostOperationResult {

@@ -4,7 +4,6 @@
 import { GroupState, type Member, ProcessState } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { isSameAddress } from "../../util/same-address.js";
-import { groupBy } from "../diagnosis/group-by.js";
 import { isRunning } from "../diagnosis/group-view.js";
 import {
   type ClusterGroup,
@@ -68,12 +67,12 @@ interface Steps {
  * @throws HostOperationError `refused` if the operation cannot succeed with these processes
  */
 export function planOperation(operation: Operation, state: ClusterState): TaskPlan {
-  const recorded = groupBy(state.lastOperation?.moves ?? [], ({ group }) => group);
+  const recorded = Map.groupBy(state.lastOperation?.moves ?? [], ({ group }) => group);
   const groups = operation.type === "add" ? [] : state.groups;
   const layouts = groups.flatMap((group) => layoutOf(group, recorded.get(group.id) ?? [], state) ?? []);
   const leaderless = groups.filter(({ members }) => members === undefined);
   const { moves, refusal } = stepsOf(operation, layouts, state);
-  const steps = groupBy(moves, ({ group }) => group);
+  const steps = Map.groupBy(moves, ({ group }) => group);
   // Empty replicas are all that is left of a group that was deleted while they were added, or that has never started.
   const isAllSeen = silentProcesses(state).length === 0;
   const unused = new Set(

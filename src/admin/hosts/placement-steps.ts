@@ -5,7 +5,6 @@ import { ProcessState } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { groupBy } from "../diagnosis/group-by.js";
 import { groupsNamed } from "../diagnosis/group-view.js";
 import {
   type ClusterGroup,
@@ -40,7 +39,7 @@ export function placeReplicas(
   const replicas = (rebalance && operation.replicas) || 0;
   const processes = processesOf(operation, state);
   const pinned = groups.map(({ id, voters, learners }) => ({ id, voters, learners, pinned: id === 0n }));
-  const planned = groupBy(planReplicas(processes, pinned, { rebalance, replicas }), ({ group }) => group);
+  const planned = Map.groupBy(planReplicas(processes, pinned, { rebalance, replicas }), ({ group }) => group);
   const mayShrink = "shrink" in operation && operation.shrink === true;
   const outcomes = groups.map((group) => {
     const first = planned.get(group.id) ?? [];

@@ -12,11 +12,7 @@ import { adviceOf, type Remedy, withRemedy } from "../../raft/remedies/remedy.js
  * - `auditUnwritable`: the node is recovered, but its audit file is incomplete.
  */
 export type RecoveryErrorReason =
-  | "usage"
-  | "neverMember"
-  | "inconsistent"
-  | "majorityResponds"
-  | "auditUnwritable";
+  "usage" | "neverMember" | "inconsistent" | "majorityResponds" | "auditUnwritable";
 
 /** Thrown when a node cannot be recovered. Nothing has changed, unless the reason is `auditUnwritable`. */
 export class RecoveryError extends Error {

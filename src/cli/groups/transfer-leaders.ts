@@ -2,7 +2,6 @@
 
 import { ConnectError, createClient } from "@connectrpc/connect";
 import { countOf } from "../../admin/diagnosis/finding.js";
-import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { groupsNamed, isRunning, leadingReport } from "../../admin/diagnosis/group-view.js";
 import { type ClusterGroup, type ClusterState, clusterStateOf } from "../../admin/hosts/cluster-state.js";
 import { DEFAULT_PARALLEL } from "../../admin/hosts/executor.js";
@@ -51,7 +50,7 @@ export async function transferLeaders(
   const transfers = steps.filter((step) => "leader" in step);
   if (!dryRun && transfers.length > 0) await requireOwnAddresses(host, options);
   const target = to === undefined ? "another voter" : `node ${to}`;
-  for (const [leader, same] of groupBy(transfers, (transfer) => transfer.leader)) {
+  for (const [leader, same] of Map.groupBy(transfers, (transfer) => transfer.leader)) {
     const groups = same.map(({ group }) => group);
     const action = `transfer from node ${leader} to ${target}`;
     if (!json) output.line(`${groupsNamed(groups)}: ${action}`);

@@ -1,7 +1,6 @@
 // Formats the plan of `recover`, and the steps that follow it, as text and as JSON.
 
 import { countOf } from "../../admin/diagnosis/finding.js";
-import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { groupsNamed } from "../../admin/diagnosis/group-view.js";
 import type { RecoveryPlan } from "../../admin/recovery/recover-node.js";
 import { type Membership, toRecord } from "../../raft/runtime/membership/membership.js";
@@ -26,7 +25,7 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
       warning,
     ];
   }
-  const same = groupBy(changes, ({ before, after }) => `${list(before)} → ${list(after)}`);
+  const same = Map.groupBy(changes, ({ before, after }) => `${list(before)} → ${list(after)}`);
   return [
     `${node}${renamed}: new members or addresses for ${countOf(changes.length, "group")}; the others stay as they are`,
     ...[...same].map(([change, groups]) => `${groupsNamed(groups.map((each) => each.group))}: ${change}`),
@@ -43,7 +42,7 @@ const CONTACT_RESULTS = {
 } as const;
 
 function contactLines({ contacted }: RecoveryPlan): readonly string[] {
-  return [...groupBy(contacted, ({ result }) => result)].map(
+  return [...Map.groupBy(contacted, ({ result }) => result)].map(
     ([result, same]) => `node ${same.map(({ id }) => id).join(", ")}: ${CONTACT_RESULTS[result]}`,
   );
 }

@@ -55,7 +55,7 @@ export class ClientLeases {
 
   async list(options?: RequestOptions): Promise<readonly LeaseView[]> {
     const views: LeaseView[] = [];
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const request = { afterLeaseId: views.at(-1)?.id ?? 0n, limit: LEASES_PER_PAGE };
       const page = await this.channel.read(KvService.method.leases, request, options);
       for (const lease of page.leases) {

@@ -66,7 +66,7 @@ class Chunk {
 
   positionAfter(index: LogIndex): number {
     let position = 0;
-    for (let high = this.count; position < high; ) {
+    for (let high = this.count; position < high;) {
       const middle = (position + high) >>> 1;
       if (this.indexAt(middle) <= index) position = middle + 1;
       else high = middle;

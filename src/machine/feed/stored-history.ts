@@ -131,7 +131,7 @@ function encodeChanges(changes: readonly AppliedCommand[], maxSize: number): str
 
 function* decodeChanges(text: string): Generator<AppliedCommand> {
   const bytes = Buffer.from(text, "base64");
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const outcomeAt = at + HEADER_BYTES + bytes.readUInt32BE(at + DATA_LENGTH_AT);
     const end = outcomeAt + bytes.readUInt32BE(at + OUTCOME_LENGTH_AT);
     yield {

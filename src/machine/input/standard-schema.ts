@@ -10,8 +10,7 @@ export interface StandardSchema<Input = unknown, Output = Input> {
 }
 
 export type Validation<Output> =
-  | { readonly value: Output; readonly issues?: undefined | null }
-  | { readonly issues: readonly Issue[] };
+  { readonly value: Output; readonly issues?: undefined | null } | { readonly issues: readonly Issue[] };
 
 export interface Issue {
   readonly message: string;

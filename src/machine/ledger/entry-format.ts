@@ -64,10 +64,7 @@ export interface MigrationEntry {
 }
 
 export type MachineEntry =
-  | MigrationEntry
-  | CommandEntry
-  | SetupEntry
-  | { readonly kind: "enableVersion"; readonly version: number };
+  MigrationEntry | CommandEntry | SetupEntry | { readonly kind: "enableVersion"; readonly version: number };
 
 export type CommandId = WriteId & Partial<Pick<CommandEntry, "fingerprint" | "parsedBy">>;
 

@@ -1,8 +1,8 @@
 // Refuses a command without an idempotency key in a handler that a retry runs again.
 //
 // Up to its first `await`, a handler is always watched. Afterwards, only an async context tells whose command it is. That also
-// reaches the tasks of other calls in a shared queue, and slows every promise before Node.js 24. So it is used only until the
-// handler has shown that it passes keys, or that it sends no commands.
+// reaches the tasks of other calls in a shared queue. So it is used only until the handler
+// has shown that it passes keys, or that it sends no commands.
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { invalid, type RaftNodeError } from "../../raft/runtime/errors.js";

@@ -80,7 +80,7 @@ export class MovingPin {
   #readPage(start: string): StateRecord[] {
     const records = this.#cursor?.start === start ? this.#cursor.records : this.#pin.read(start);
     const page: StateRecord[] = [];
-    for (let weight = 0; weight < PAGE_WEIGHT; ) {
+    for (let weight = 0; weight < PAGE_WEIGHT;) {
       const { done, value: record } = records.next();
       if (done === true) break;
       page.push(record);

@@ -73,7 +73,7 @@ export function isKeyPart(part: unknown): part is KeyPart {
 export function decodeKey(encoded: string, start = 0): TableKey {
   const isTuple = encoded[start] === TUPLE;
   const parts: KeyPart[] = [];
-  for (let at = isTuple ? start + 1 : start; at < encoded.length; ) {
+  for (let at = isTuple ? start + 1 : start; at < encoded.length;) {
     const kind = encoded[at];
     const end =
       kind === STRING

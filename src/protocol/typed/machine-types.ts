@@ -3,15 +3,7 @@
 import type { Rejection } from "./errors.js";
 
 export type Atom =
-  | string
-  | number
-  | bigint
-  | boolean
-  | null
-  | undefined
-  | Uint8Array
-  | Date
-  | ((...args: never) => unknown);
+  string | number | bigint | boolean | null | undefined | Uint8Array | Date | ((...args: never) => unknown);
 
 /** A copy of a value, which its owner may change. A query's rejection is thrown, so it is no part of the result. */
 export type Copied<T> = T extends Atom

@@ -118,7 +118,7 @@ function replaceLargeNumbers(text: string, replace: (number: string) => string):
 /** Returns the number of references. */
 function checkTags(json: unknown, limits: TextLimits | undefined): number {
   let references = 0;
-  for (const pending = [json]; pending.length > 0; ) {
+  for (const pending = [json]; pending.length > 0;) {
     const item = pending.pop();
     if (!isObject(item)) continue;
     if (Object.hasOwn(item, "$") && checkTag({ ...item }, limits) === "ref") references += 1;

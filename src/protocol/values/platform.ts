@@ -8,11 +8,11 @@ type Checks = Pick<
   "isDate" | "isMap" | "isPromise" | "isProxy" | "isSet" | "isUint8Array"
 >;
 
-let util: NodeUtil | undefined = globalThis.process?.getBuiltinModule?.("node:util");
+const util: NodeUtil | undefined = globalThis.process?.getBuiltinModule?.("node:util");
 const NodeBuffer: typeof Buffer | undefined = globalThis.Buffer;
 
 /** Those of Node.js also recognize the objects of other realms. */
-export let types: Checks = util?.types ?? {
+export const types: Checks = util?.types ?? {
   isDate: (value): value is Date => value instanceof Date,
   isMap: ((value: unknown) => value instanceof Map) as Checks["isMap"],
   isPromise: (value): value is Promise<unknown> => value instanceof Promise,
@@ -20,12 +20,6 @@ export let types: Checks = util?.types ?? {
   isSet: ((value: unknown) => value instanceof Set) as Checks["isSet"],
   isUint8Array: (value): value is Uint8Array => value instanceof Uint8Array,
 };
-
-/** Node.js 21 to 22.2 lack `getBuiltinModule`. The substitutes are good enough for a client, but would let replicas differ. */
-export function useNodeUtil(module: NodeUtil): void {
-  util = module;
-  types = module.types;
-}
 
 export function hasOwnProperties(bytes: Uint8Array): boolean {
   if (util === undefined) return Reflect.ownKeys(bytes).length > bytes.length;

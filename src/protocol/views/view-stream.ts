@@ -66,7 +66,7 @@ export function rowsFromText(text: string, tables: readonly string[]): CopiedRow
 
 /** It does not recurse, because a value may be deeper than the call stack. JavaScript cannot freeze bytes. */
 function frozen(value: unknown): unknown {
-  for (const pending = [value]; pending.length > 0; ) {
+  for (const pending = [value]; pending.length > 0;) {
     const next = pending.pop();
     if (!isObject(next) || Object.isFrozen(next) || ArrayBuffer.isView(next)) continue;
     for (const item of contentsOf(next, kindOf(next))) if (isObject(item)) pending.push(item);

@@ -5,12 +5,7 @@ import { base64Encode } from "@bufbuild/protobuf/wire";
 
 /** A value that JSON can represent. */
 export type JsonValue =
-  | string
-  | number
-  | boolean
-  | null
-  | JsonValue[]
-  | { readonly [name: string]: JsonValue };
+  string | number | boolean | null | JsonValue[] | { readonly [name: string]: JsonValue };
 
 /**
  * Converts a value to JSON in the format that the services use. A bigint becomes a decimal string, because a number could lose

@@ -110,7 +110,7 @@ export class Retrier {
     release: Cancel | undefined,
   ): Promise<T> {
     try {
-      for (let error = first; ; ) {
+      for (let error = first; ;) {
         await this.#waitToRetry(request, error);
         try {
           return await attempt();

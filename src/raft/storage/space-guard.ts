@@ -1,7 +1,6 @@
 // Warns early when the disk or the log's quota fills up, and detects when space is free again. The thresholds have hysteresis, so
 // that usage near a limit does not make a node alternate between refusing and accepting commands.
 
-import type { StatsFs } from "node:fs";
 import { statfs } from "node:fs/promises";
 import type { Cancel } from "../../util/clock.js";
 import { shown } from "../../util/shown.js";
@@ -204,8 +203,8 @@ export class SpaceGuard implements SpaceWatch {
 export async function diskSpaceOf(
   folder: string,
 ): Promise<{ readonly freeBytes: number; readonly totalBytes: number }> {
-  const stats: StatsFs & { readonly frsize?: number } = await statfs(folder);
-  // Blocks are counted in `frsize`, which Node.js 22 does not report. On virtiofs it is 1/256 of `bsize`.
+  const stats = await statfs(folder);
+  // Blocks are counted in `frsize`, which other runtimes may not report. On virtiofs it is 1/256 of `bsize`.
   const blockBytes = stats.frsize || stats.bsize;
   return { freeBytes: stats.bavail * blockBytes, totalBytes: stats.blocks * blockBytes };
 }

@@ -15,12 +15,7 @@ import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits
 export const DEFAULT_SHUTDOWN_GRACE_MS = 2_000;
 
 type Derived =
-  | "logger"
-  | "shutdownGraceMs"
-  | "limits"
-  | "maxRequestBytes"
-  | "selectRoutes"
-  | "forwardedUserHeader";
+  "logger" | "shutdownGraceMs" | "limits" | "maxRequestBytes" | "selectRoutes" | "forwardedUserHeader";
 
 interface NodeListenerOptions extends Pick<listener.ListenerOptions, "routes"> {
   /** Default: problems that need a person become process warnings. */

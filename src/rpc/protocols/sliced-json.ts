@@ -65,7 +65,7 @@ function* piecesOfMessage(message: ReflectMessage, options: Options): Generator<
 
 function* piecesOfList({ desc }: ReflectMessage, list: ReflectList, options: Options): Generator<string> {
   const field = list.field();
-  for (let at = 0; at < list.size; ) {
+  for (let at = 0; at < list.size;) {
     const separator = at === 0 ? "[" : ",";
     const first = list.get(at);
     if (isReflectMessage(first) && isLarge(first)) {

@@ -1,5 +1,5 @@
 // Resets streams and destroys sessions in a later turn. Both make Node.js flush the session, which is unsafe while it handles received
-// frames: Node.js 20 can loop until memory runs out, and later versions can abort. Any event handler or promise may run at that time.
+// frames: the process can abort. Any event handler or promise may run at that time.
 
 import {
   type ClientHttp2Session,

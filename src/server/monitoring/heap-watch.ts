@@ -1,6 +1,6 @@
 // Warns while there is still time to act: a process whose heap is full ends at once, and again when it replays the same commands.
 
-import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from "node:perf_hooks";
+import { constants, PerformanceObserver } from "node:perf_hooks";
 import type { Cancel } from "../../util/clock.js";
 import { heapLimitBytes, oldGenerationBytes } from "../../util/heap.js";
 import type { Logger } from "../../util/logger.js";
@@ -31,6 +31,6 @@ export function watchHeap(logger: Logger, hasStateInMemory: () => boolean): Canc
 }
 
 function isFullCollection(entry: object): boolean {
-  const { detail } = entry as { readonly detail: NodeGCPerformanceDetail };
+  const { detail } = entry as { readonly detail: { readonly kind: number } };
   return detail.kind === constants.NODE_PERFORMANCE_GC_MAJOR;
 }

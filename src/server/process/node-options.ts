@@ -45,8 +45,7 @@ export type AddressOption = string | HostAndPort;
 
 /** The members of a group, as a map from id to address or as a list. */
 export type MembersOption =
-  | ReadonlyMap<IdOption, string>
-  | readonly { readonly id: IdOption; readonly address: string }[];
+  ReadonlyMap<IdOption, string> | readonly { readonly id: IdOption; readonly address: string }[];
 
 /** Folder names that the node uses itself, so the state machine cannot. */
 const OWN_FOLDERS: readonly unknown[] = ["log", "snapshots"];

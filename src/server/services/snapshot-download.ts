@@ -107,7 +107,7 @@ export class SnapshotDownloads {
     try {
       const info = snapshotInfo(snapshot, this.node.clusterId);
       yield create(DownloadSnapshotResponseSchema, { part: { case: "snapshot", value: info } });
-      for (let offset = 0; offset < body.sizeBytes && !signal.aborted; ) {
+      for (let offset = 0; offset < body.sizeBytes && !signal.aborted;) {
         const data = await body.read(offset, CHUNK_BYTES);
         const chunk = { offset: BigInt(offset), data };
         yield create(DownloadSnapshotResponseSchema, { part: { case: "chunk", value: chunk } });

@@ -57,7 +57,7 @@ export async function* rangeStream(
     return { response: create(RangeStreamResponseSchema, { rangeResponse }), rest };
   };
   yield* calls.stream(context, async function* (signal) {
-    for (let { span, limit } = query; ; ) {
+    for (let { span, limit } = query; ;) {
       signal.throwIfAborted();
       const { response, rest } = await readChunk(span, limit, signal);
       yield response;

@@ -13,7 +13,7 @@ let converted = { text: "", binary: "" };
 export function keyText(key: Uint8Array): string {
   const units = bufferOf(2 * key.length);
   let length = 0;
-  for (let at = 0; at < key.length; ) {
+  for (let at = 0; at < key.length;) {
     const first = key[at] ?? 0;
     const bytes = sequenceAt(key, at);
     let point = bytes === 0 ? ESCAPE + first : bytes === 1 ? first : first & (0x7f >> bytes);

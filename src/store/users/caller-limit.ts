@@ -1,7 +1,6 @@
 // Limits the tasks in flight per caller and queues the rest, so that one busy caller does not delay the others.
 
 import PQueue from "p-queue";
-import { currentContext } from "../../util/async-context.js";
 
 export class CallerLimit {
   /** A caller has a queue only while it has tasks. */
@@ -21,14 +20,12 @@ export class CallerLimit {
   async run<T>(name: string, work: () => Promise<T>): Promise<T> {
     const queue = this.#queues.get(name) ?? this.#createQueue(name);
     if (queue.size >= this.maxWaiting) throw this.refusal();
-    // A queued task would otherwise run in the async context, and so in the trace, of the task that it follows.
-    const context = currentContext();
-    return queue.add(() => context.runInAsyncScope(work));
+    return queue.add(work);
   }
 
   #createQueue(name: string): PQueue {
     const queue = new PQueue({ concurrency: this.maxInFlight });
-    queue.on("idle", () => this.#queues.delete(name));
+    queue.addEventListener("idle", () => this.#queues.delete(name));
     this.#queues.set(name, queue);
     return queue;
   }

@@ -13,14 +13,7 @@ import type { LogIndex } from "../../raft/core/types.js";
  * - `cluster`: a node failed for another reason, or the cluster did not recover after the faults.
  */
 export type FailureKind =
-  | "nondeterminism"
-  | "snapshot"
-  | "recovery"
-  | "upgrade"
-  | "invariant"
-  | "exception"
-  | "workload"
-  | "cluster";
+  "nondeterminism" | "snapshot" | "recovery" | "upgrade" | "invariant" | "exception" | "workload" | "cluster";
 
 /** A violation that a check has found. */
 export class Finding extends Error {

@@ -53,7 +53,7 @@ async function unmatchedRecords(
     sides.map(async (side) => ((await side?.records) ?? [])[Symbol.iterator]()),
   );
   const unmatched = new Map<string, string[]>();
-  for (let hasMore = true; hasMore; ) {
+  for (let hasMore = true; hasMore;) {
     hasMore = false;
     for (const [side, iterator] of iterators.entries()) {
       const { done, value: record } = iterator.next();

@@ -1,7 +1,7 @@
 // Compares the findings of `doctor` on generated clusters with a plain list of rules: no finding is missing and none is false.
 
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
@@ -54,7 +54,7 @@ const CLUSTER = fc.record({
   namedLeader: fc.constantFrom(0n, 99n),
   joint: seldom(false, true),
   /** The order of the responses. */
-  order: fc.infiniteStream(fc.nat()),
+  order: fc.iterator(fc.nat(), { minLength: Number.POSITIVE_INFINITY }),
 });
 
 type Cluster = typeof CLUSTER extends fc.Arbitrary<infer T> ? T : never;
@@ -189,8 +189,8 @@ function expectedOf(cluster: Cluster): string[] {
   return printed.toSorted();
 }
 
-test("reports exactly the expected findings for any cluster", () => {
-  fc.assert(
+test("reports exactly the expected findings for any cluster", async () => {
+  await fc.assert(
     fc.property(CLUSTER, (cluster) => {
       const findings = checkCluster(responsesOf(cluster));
       const complaints = findings.filter(({ severity }) => severity !== "ok");

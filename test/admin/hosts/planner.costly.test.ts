@@ -1,6 +1,6 @@
 // The moves that the planner chooses to drain processes, and to spread replicas over processes and zones.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import {
   type PlannedGroup,
@@ -84,8 +84,8 @@ const clusters = fc.integer({ min: 3, max: 8 }).chain((count) =>
   ),
 );
 
-test("a plan drains leaving processes, skips frozen ones and keeps replicas if it can", () => {
-  fc.assert(
+test("a plan drains leaving processes, skips frozen ones and keeps replicas if it can", async () => {
+  await fc.assert(
     fc.property(clusters, fc.boolean(), ([labels, members], rebalance) => {
       const processes = labels.map(([zone, state], at) => ({ id: BigInt(at + 1), zone, state }));
       const stateOf = (id: bigint): string | undefined => processes[Number(id) - 1]?.state;
@@ -112,8 +112,8 @@ test("a plan drains leaving processes, skips frozen ones and keeps replicas if i
   );
 });
 
-test("rebalancing spreads voters over zones or else evenly, and is idempotent", () => {
-  fc.assert(
+test("rebalancing spreads voters over zones or else evenly, and is idempotent", async () => {
+  await fc.assert(
     fc.property(clusters, fc.boolean(), ([labels, members], hasZones) => {
       const processes = active(labels.length, (id) => (hasZones ? (labels[Number(id) - 1]?.[0] ?? "") : ""));
       const zonesOf = (some: readonly bigint[]): number =>

@@ -1,6 +1,6 @@
 // Tests which rows an import file gives, however it is saved and wherever its chunks end.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { exportLines } from "../../../src/cli/table/export/export-lines.js";
 import type { ReadOptions } from "../../../src/cli/table/import/read-rows.js";
@@ -200,7 +200,7 @@ test.each([
 test("every row survives an export and an import, and its line has no control character", async () => {
   const shared = anyValue.map((inner) => [inner, inner]);
   await fc.assert(
-    fc.asyncProperty(anyKey, fc.oneof(anyValue, shared), async (key, value) => {
+    fc.property(anyKey, fc.oneof(anyValue, shared), async (key, value) => {
       const line = exportLines("t", [[tablePrefix("t") + encodeKey(key), encodeValue(value)]]);
       expect(line).toMatch(/^[^\p{Cc}\u202e]+\n$/u);
       expect(await read(line, EXPORT)).toEqual({ rows: [[toJsonText(key), toJsonText(value)]], notes: [] });

@@ -1,7 +1,7 @@
 // Tests that random rows survive an export and an import, up to the largest that a command can store.
 
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { runProgram } from "../../../src/cli/program.js";
 import { defineDatabase, table } from "../../../src/index.js";
@@ -75,7 +75,7 @@ test("rows survive up to the size that a message between members allows", async 
     transportLimits: { maxMessageBytes, maxEnvelopeBytes: maxMessageBytes },
   });
   const bytes = fc.oneof(fc.constant(maxMessageBytes), fc.nat(maxMessageBytes));
-  const rows = fc.asyncProperty(fc.tuple(anyKey, anyValue), fc.constantFrom(...FILLERS), bytes, roundTrip);
+  const rows = fc.property(fc.tuple(anyKey, anyValue), fc.constantFrom(...FILLERS), bytes, roundTrip);
   await fc.assert(rows, { ...propertyRuns(8), endOnFailure: true });
 });
 
@@ -83,6 +83,6 @@ test("the largest rows survive with the default limits, even if they have an obj
   const roundTrip = await startDatabase(1, {});
   const shared = anyValue.map((value) => Array(2).fill({ value, text: "x".repeat(10_000) }));
   const bytes = fc.constant(DEFAULT_LIMITS.maxProposalBytes);
-  const rows = fc.asyncProperty(fc.tuple(anyKey, shared), fc.constantFrom(...FILLERS), bytes, roundTrip);
+  const rows = fc.property(fc.tuple(anyKey, shared), fc.constantFrom(...FILLERS), bytes, roundTrip);
   await fc.assert(rows, { ...propertyRuns(3), endOnFailure: true });
 });

@@ -1,6 +1,6 @@
 // Random keys and values of every kind that a table can hold.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 const text = fc.oneof(
   fc.string({ unit: "binary", maxLength: 8 }),

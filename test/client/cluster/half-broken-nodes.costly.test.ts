@@ -263,7 +263,7 @@ describe("during an outage behind a balancer", () => {
     begin();
     const durations: number[] = [];
     const callFor = async (durationMs: number): Promise<void> => {
-      for (const endMs = performance.now() + durationMs; performance.now() < endMs; ) {
+      for (const endMs = performance.now() + durationMs; performance.now() < endMs;) {
         durations.push(await durationOf(cluster.write.program()));
         await vi.advanceTimersByTimeAsync(200);
       }

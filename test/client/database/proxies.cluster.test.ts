@@ -1,7 +1,7 @@
 // `connectDatabase` behind a proxy that buffers, stalls, resets and responds with errors of its own.
 
 import { Code } from "@connectrpc/connect";
-import { beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { clusterTransport as pageTransport } from "../../../src/client/cluster/browser.js";
 import { DatabaseCalls } from "../../../src/client/database/database-calls.js";
 import { remoteDatabase } from "../../../src/client/database/remote-database.js";
@@ -20,14 +20,6 @@ const TEA = { item: "tea", count: 1 };
 /** Reopening a stream too early is harmless, so these tests need not wait for a real silence. */
 const HASTY: Pick<Clock, "every"> = { every: (periodMs, run) => systemClock.every(periodMs / 20, run) };
 const { seed, numRuns } = propertyRuns(1);
-
-// With `redirect: "error"`, which connect-web sets, the fetch of Node.js 20 ignores its signal after a garbage collection.
-beforeEach(() => {
-  const realFetch = fetch;
-  const spy = vi.spyOn(globalThis, "fetch");
-  spy.mockImplementation((url, init) => realFetch(url, { ...init, redirect: "manual" }));
-  return () => spy.mockRestore();
-});
 
 describe.each(["a page", "a Node.js client"])("%s", (kind) => {
   async function behindProxy() {

@@ -1,7 +1,7 @@
 // Checks namespaces against a model: a namespace contains exactly the keys that start with its prefix, in UTF-8 order.
 
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { KeySelection } from "../../../src/client/store/key-space.js";
 import { KeySpace } from "../../../src/client/store/key-space.js";
@@ -36,14 +36,14 @@ function isSelected(key: string, keys: KeySelection): boolean {
   return !isBefore(key, start) && (end === "" || isBefore(key, end));
 }
 
-test("a selection in a namespace matches only the namespace's own keys", () => {
+test("a selection in a namespace matches only the namespace's own keys", async () => {
   const compare = (prefix: string, keys: KeySelection, key: string, isInside: boolean) => {
     const space = new KeySpace(prefix);
     const stored = isInside ? prefix + key : key;
     const isMeant = stored.startsWith(prefix) && isSelected(space.fromStored(stored), keys);
     expect(keySpan(create(KeyRangeSchema, space.range(keys))).includes(stored)).toBe(isMeant);
   };
-  fc.assert(fc.property(text(0), selection, text(1), fc.boolean(), compare), propertyRuns(500));
+  await fc.assert(fc.property(text(0), selection, text(1), fc.boolean(), compare), propertyRuns(500));
 });
 
 test.each([

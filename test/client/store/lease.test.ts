@@ -1,7 +1,7 @@
 // Tests the holder's side of a lease with fake timers: it is renewed early enough, is trusted only as long as every clock allows,
 // and leaves no timer behind.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PlacementError } from "../../../src/client/error.js";
 import { Lease } from "../../../src/client/store/lease.js";
@@ -84,7 +84,7 @@ test("a lease is trusted for 90% of its TTL from the last successful renewal req
     expect(revoked).toBe(0);
   };
   await fc.assert(
-    fc.asyncProperty(responses, fc.double({ min: 0, max: 0.999, noNaN: true }), run),
+    fc.property(responses, fc.double({ min: 0, max: 0.999, noNaN: true }), run),
     propertyRuns(60),
   );
 });

@@ -1,13 +1,13 @@
 // A value is either stored faithfully or rejected.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { StoredValue, toBytes, type ValueInput } from "../../../src/client/store/values.js";
 import { propertyRuns } from "../../support/property.js";
 
-test("numbers, arrays and objects round-trip", () => {
+test("numbers, arrays and objects round-trip", async () => {
   const values = fc.oneof(fc.integer(), fc.boolean(), fc.array(fc.jsonValue()), fc.object());
-  fc.assert(
+  await fc.assert(
     fc.property(values, (value) => {
       expect(JSON.stringify(new StoredValue(toBytes(value)).json())).toBe(JSON.stringify(value));
     }),

@@ -2,7 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../../src/client/store/client.js";
 import {
@@ -258,7 +258,7 @@ test("an interrupted watch delivers every change once and in order", async () =>
     expect({ open: network.open, timers: vi.getTimerCount() }).toEqual({ open: 0, timers: 0 });
   };
   try {
-    await fc.assert(fc.asyncProperty(scripts, run), propertyRuns(50));
+    await fc.assert(fc.property(scripts, run), propertyRuns(50));
   } finally {
     vi.useRealTimers();
   }

@@ -1,6 +1,6 @@
 // Tests how administrators read the state of a typed machine.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { readState } from "../../../src/machine/inspection/read-state.js";
 import { CommandMetrics } from "../../../src/machine/metrics/command-metrics.js";
@@ -11,7 +11,7 @@ function read(state: object, path: string[], start = "", limit = 0): ReturnType<
   return readState({ state, appliedIndex: 1n }, { path, start, limit });
 }
 
-test("every key is read back from its text, which has no invisible characters", () => {
+test("every key is read back from its text, which has no invisible characters", async () => {
   const lookalike = fc.constantFrom("", "7", "7n", "true", "#1", '"a"', "1e3", '{"$":"bigint","v":"1"}');
   const part = fc.oneof(
     lookalike,
@@ -20,7 +20,7 @@ test("every key is read back from its text, which has no invisible characters", 
     fc.double(),
     fc.bigInt(),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(part, fc.array(part)), (key) => {
       expect(parseKey(keyText(key))).toEqual(key);
       expect(keyText(key)).toMatch(/^[^\p{Cc}\p{Cf}]+$/u);

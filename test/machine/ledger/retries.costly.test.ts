@@ -1,6 +1,6 @@
 // Retries with an idempotency key: by other releases, after failures, and of handlers that send several commands.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { retry } from "../../../examples/retry.js";
@@ -104,7 +104,7 @@ describe.each(LIST_KINDS)("in %s", (_, define) => {
     const items = fc.array(fc.constantFrom("ann", "bob", "cyd"), { maxLength: 5 });
     // The input of a database travels to the leader's schema, so it must be plain data.
     const plainness = payments().isDatabase ? fc.constant(true) : fc.boolean();
-    const property = fc.asyncProperty(
+    const property = fc.property(
       items,
       fates,
       fc.boolean(),

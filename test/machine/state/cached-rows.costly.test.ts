@@ -1,7 +1,7 @@
 // Compares a table with a plain sorted list while its ranges are read again and again, so that they come from the page cache.
 
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineDatabase, table } from "../../../src/machine/index.js";
@@ -81,7 +81,7 @@ function withWrite(rows: readonly Row[], write: Row): Row[] {
 /** Returns what the command `sweep` sees. */
 function sweepOf(rows: readonly Row[], range: Range, writes: readonly Row[]): Row[] {
   const seen: Row[] = [];
-  for (let current = rows; seen.length !== range.limit; ) {
+  for (let current = rows; seen.length !== range.limit;) {
     const [next] = select(current, range, seen.at(-1));
     if (next === undefined) break;
     current = writes.slice(seen.length, seen.length + 1).reduce(withWrite, current);
@@ -166,7 +166,7 @@ async function checkRows(open: (seed: number) => Promise<Group>, runs: number): 
   const shared = PageCache.SHARED;
   onTestFinished(() => void Reflect.set(PageCache, "SHARED", shared));
   Reflect.set(PageCache, "SHARED", new PageCache(TINY_CACHE_BYTES));
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.nat(),
     fc.array(steps, { minLength: 20, maxLength: 30 }),
     async (seed, all) => {

@@ -1,6 +1,6 @@
 import { copyFileSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { open } from "lmdb";
 import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
@@ -119,7 +119,7 @@ test.each([
   const { commands, queries, stateMachine } = await standalone(machine, { dir: folder() });
   const model = new Map<number, string>();
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 6 }), async (steps) => {
+    fc.property(fc.array(step, { maxLength: 6 }), async (steps) => {
       for (const { changes, undo, after, range } of steps) {
         await commands.write({ changes, undo }).catch((error) => expect(error.code).toBe("undone"));
         for (const [at, value] of undo ? [] : changes)
@@ -141,10 +141,10 @@ test.each([
   );
 });
 
-test("ranges and counts stay correct while many deleted records wait in the buffer", () => {
+test("ranges and counts stay correct while many deleted records wait in the buffer", async () => {
   const name = (at: number): string => `t${String(at).padStart(2, "0")}`;
   const change = fc.tuple(fc.nat(40), fc.nat(12), fc.boolean(), fc.nat(40), fc.nat(40), fc.boolean());
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 30 }), (changes) => {
       const records = new BufferedRecords(new MemoryRecordStore());
       const model = new Set([3, 4, 5, 17, 30, 31].map(name));
@@ -232,7 +232,7 @@ test("keys come back unchanged and in order", async () => {
     maxLength: 12,
   });
   await fc.assert(
-    fc.asyncProperty(keys, async (given) => {
+    fc.property(keys, async (given) => {
       await expect(commands.sort(given)).rejects.toMatchObject({ details: given.toSorted(compareKeys) });
     }),
     propertyRuns(200),
@@ -363,7 +363,7 @@ test("a pin yields the records of its moment, whatever is written while it is re
     size: "medium",
   });
   const steps = fc.array(fc.record({ reads: fc.nat(200), changes }), { minLength: 2, maxLength: 5 });
-  const property = fc.asyncProperty(key, steps, async (start, drawn) => {
+  const property = fc.property(key, steps, async (start, drawn) => {
     const before = store.pin(start);
     const expected = [...before.records];
     before.release();

@@ -142,7 +142,7 @@ describe("under random writes", () => {
         follower.views.any.updates({ items, totals: {} }),
       ];
       const [looped, streamed] = [new Map<string, unknown>(), new Map<string, unknown>()];
-      for (let completed = 0; completed < 8; ) {
+      for (let completed = 0; completed < 8;) {
         await writeSome(random.pick([1, 2, 3, 12]));
         await view.sync();
         expect({ ...byKey(view.tables.items), ...byKey(view.tables.totals) }).toEqual(states.at(-1)?.rows);

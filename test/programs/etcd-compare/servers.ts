@@ -52,7 +52,7 @@ function kvOf(address: string) {
 
 async function untilServed(address: string): Promise<void> {
   const kv = kvOf(address);
-  for (const startedMs = performance.now(); ; ) {
+  for (const startedMs = performance.now(); ;) {
     try {
       await kv.range({ key: Buffer.from("a") }, { timeoutMs: 2_000 });
       return;

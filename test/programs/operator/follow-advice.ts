@@ -30,7 +30,7 @@ export class AdviceFollower {
   /** Returns when no finding is left that an operator can act on. @throws Violation at a dead end or in a circle */
   async heal(): Promise<void> {
     const { cluster, note } = this.operator;
-    for (let waits = 0; ; ) {
+    for (let waits = 0; ;) {
       const endpoints = cluster.machines.filter(({ isEndpoint }) => isEndpoint);
       // `doctor` cannot name the nodes while none responds.
       if (!endpoints.some(({ isUp }) => isUp)) for (const machine of endpoints) await cluster.start(machine);

@@ -60,8 +60,7 @@ const OPERATIONS = [
 ] as const;
 
 type Effect =
-  | (typeof EFFECTS_OF_FAULTS)[keyof typeof EFFECTS_OF_FAULTS][number]
-  | (typeof OPERATIONS)[number];
+  (typeof EFFECTS_OF_FAULTS)[keyof typeof EFFECTS_OF_FAULTS][number] | (typeof OPERATIONS)[number];
 
 /** Each theme, with the effects that its runs must have. */
 export const EFFECTS_OF_THEMES: readonly (readonly [theme: string, effects: readonly Effect[]])[] = [

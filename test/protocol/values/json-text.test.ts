@@ -1,12 +1,12 @@
 // The JSON in which operators read and write plain data.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { parseJsonText, toJsonText } from "../../../src/protocol/values/json-text.js";
 import { encodeValue } from "../../../src/protocol/values/plain-data.js";
 import { propertyRuns } from "../../support/property.js";
 
-test("every value survives its text, also when a tool reformats it", () => {
+test("every value survives its text, also when a tool reformats it", async () => {
   const key = fc.oneof(fc.constantFrom("$", "v", "__proto__"), fc.string());
   const values = [
     fc.double(),
@@ -24,7 +24,7 @@ test("every value survives its text, also when a tool reformats it", () => {
     maxDepth: 2,
     maxKeys: 3,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(anything, (value) => {
       const spaced = toJsonText(value).replace(/"(?:\\.|[^"\\])*"|[{,]/g, "$&\r\n ");
       expect(encodeValue(parseJsonText(spaced))).toBe(encodeValue(value));

@@ -1,8 +1,7 @@
 // Compares the fast paths of encoding and copying with the general ones, on plain data and on everything that only resembles it.
 
-import { runInNewContext } from "node:vm";
-import fc from "fast-check";
-import { expect, onTestFinished, test, vi } from "vitest";
+import * as fc from "fast-check";
+import { expect, onTestFinished, test } from "vitest";
 import { sharingOwnDefaults } from "../../../src/protocol/values/message-defaults.js";
 import { isObject } from "../../../src/protocol/values/object-kinds.js";
 import {
@@ -102,12 +101,12 @@ const anyValue = fc
     return holder;
   });
 
-test("the fast encoder gives the same text or error as the general one, and runs no further getter or trap", () => {
+test("the fast encoder gives the same text or error as the general one, and runs no further getter or trap", async () => {
   const anyOptions = fc.record(
     { isStrict: fc.boolean(), acceptsDefaults: fc.boolean(), maxDepth: fc.nat(8), maxLength: fc.nat(400) },
     { requiredKeys: ["isStrict"] },
   );
-  fc.assert(
+  await fc.assert(
     fc.property(anyValue, anyOptions, ({ root }, options) => {
       expect(outcomeOf(() => encodeValue(root, options))).toEqual(
         outcomeOf(() => encodeAnyValue(root, options)),
@@ -117,8 +116,8 @@ test("the fast encoder gives the same text or error as the general one, and runs
   );
 });
 
-test("parsed JSON gives the value of its text each time that it is decoded as a tree", () => {
-  fc.assert(
+test("parsed JSON gives the value of its text each time that it is decoded as a tree", async () => {
+  await fc.assert(
     fc.property(anyValue, ({ root }) => {
       const { text } = outcomeOf(() => encodeValue(root));
       if (!text) return;
@@ -130,8 +129,8 @@ test("parsed JSON gives the value of its text each time that it is decoded as a 
   );
 });
 
-test("the result of a query is copied or refused as any other value, and shares no object with its source", () => {
-  fc.assert(
+test("the result of a query is copied or refused as any other value, and shares no object with its source", async () => {
+  await fc.assert(
     fc.property(anyValue, ({ root }) => {
       const [quick, general] = [copyResult, (value: unknown) => copyValue(value, sharingOwnDefaults())].map(
         // The text has a reference for each object that occurs a second time.
@@ -143,8 +142,8 @@ test("the result of a query is copied or refused as any other value, and shares 
   );
 });
 
-test("the result of a remote query has the text or the error of its copy", () => {
-  fc.assert(
+test("the result of a remote query has the text or the error of its copy", async () => {
+  await fc.assert(
     fc.property(anyValue, ({ root }) => {
       const direct = outcomeOf(() => encodeResult(root));
       expect({ ...direct, calls: [] }).toEqual({
@@ -174,8 +173,8 @@ test("a proxy in the result of a remote query is asked only for its own fields",
   expect(decodeValue(encodeResult(tally))).toEqual({ a: 1 });
 });
 
-test("the copy that comes with a text is what decoding that text gives", () => {
-  fc.assert(
+test("the copy that comes with a text is what decoding that text gives", async () => {
+  await fc.assert(
     fc.property(anyValue, ({ root }) => {
       const quick = outcomeOf(() => encodeAnyValue(encodeAndCopy(root, {}).copy, { isStrict: true }));
       expect(quick).toEqual(outcomeOf(() => encodeAnyValue(decodeValue(encodeAnyValue(root, {})), {})));
@@ -191,17 +190,6 @@ test("an input is copied even if Object.prototype protects one of its keys", () 
   expect(Object.entries(Object(encodeAndCopy({ toLocaleString: 1 }, {}).copy))).toEqual([
     ["toLocaleString", 1],
   ]);
-});
-
-test("a machine recognizes proxies and other realms on a Node.js without getBuiltinModule", async () => {
-  const missing = vi.spyOn(process, "getBuiltinModule").mockReturnValue(undefined);
-  onTestFinished(() => missing.mockRestore());
-  vi.resetModules();
-  await import("../../../src/machine/machine.js");
-  const fresh = await import("../../../src/protocol/values/plain-data.js");
-  const values: unknown[] = [runInNewContext("Uint8Array.of(1)"), ODDITIES["proxy"]?.({ a: 1 }, {})];
-  for (const value of values)
-    expect(outcomeOf(() => fresh.encodeValue(value))).toEqual(outcomeOf(() => encodeValue(value)));
 });
 
 test("an ordinary row takes the fast path", () => {

@@ -1,6 +1,6 @@
 // A limit counts only pending calls: a call frees its slot however it ends.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { newMessage } from "../../../src/raft/core/messages.js";
@@ -288,7 +288,7 @@ interface Waiting {
 
 test("any sequence of calls is admitted exactly up to the limits", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(anyAction, { minLength: 20, maxLength: 60 }), async (actions) => {
+    fc.property(fc.array(anyAction, { minLength: 20, maxLength: 60 }), async (actions) => {
       const group = await Group.led([1n, 2n, 3n], { limits: LIMITS });
       const { node } = await group.elect();
       const waiting = new Set<Waiting>();

@@ -1,7 +1,7 @@
 // Compares an in-memory state with a plain list of its commands. Covers snapshots that are written long after they are pinned,
 // and buffers that the state or the node reuses.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
 import type { LogIndex } from "../../../src/raft/core/types.js";
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
@@ -63,7 +63,7 @@ test("a snapshot holds the state at the time it was pinned", async () => {
     { weight: 1, arbitrary: fc.constantFrom("restore here" as const, "restore elsewhere" as const) },
   );
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 24 }), async (steps) => {
+    fc.property(fc.array(step, { maxLength: 24 }), async (steps) => {
       let machine = new MemoryStateMachine(new Bytes());
       let content: readonly number[] = [];
       let index = 0n;

@@ -1,6 +1,6 @@
 // Unit tests of the runtime's small parts: the inbox, the ticker, calls and their deadlines, and the histogram.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { maxElectionTick, minElectionTick } from "../../../src/raft/core/config.js";
@@ -206,7 +206,7 @@ describe("calls", () => {
       }),
       { maxLength: 40 },
     );
-    const property = fc.asyncProperty(steps, async (given) => {
+    const property = fc.property(steps, async (given) => {
       const clock = new ManualClock();
       const calls = new Calls(clock, 5_000, new NodeMetrics());
       const open = new Map<Call<string>, number>();

@@ -214,7 +214,7 @@ async function writeGroup({ group, log, number: before, model: found, seed, oper
   let model = found;
   let outstanding = 0;
   let wake = () => {};
-  for (const end = number + operations; number < end; ) {
+  for (const end = number + operations; number < end;) {
     number += 1;
     const operation = operationAt(seed, number, model);
     model = after(model, seed, number, operation);

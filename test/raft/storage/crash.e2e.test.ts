@@ -41,7 +41,7 @@ beforeAll(async () => {
     external: ["lmdb"],
     platform: "node",
     format: "esm",
-    target: "node20",
+    target: "node26",
     // tsconfig.json maps lmdb to its type declarations.
     tsconfigRaw: {},
     logLevel: "error",

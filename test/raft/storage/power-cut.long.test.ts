@@ -80,8 +80,7 @@ test(
       }
       for (const name of readdirSync(image).filter((each) => each.endsWith(".snap"))) {
         const reader = await files.openRead(name.slice(0, -".snap".length));
-        for (let offset = 0; offset < reader.sizeBytes; )
-          offset += (await reader.read(offset, 50_000)).length;
+        for (let offset = 0; offset < reader.sizeBytes;) offset += (await reader.read(offset, 50_000)).length;
         await reader.close();
       }
     }

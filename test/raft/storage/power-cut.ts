@@ -41,15 +41,7 @@ export function shimEnvironment(
 }
 
 type RecordKind =
-  | "open"
-  | "write"
-  | "syncedWrite"
-  | "truncate"
-  | "flush"
-  | "rename"
-  | "unlink"
-  | "printed"
-  | "folder";
+  "open" | "write" | "syncedWrite" | "truncate" | "flush" | "rename" | "unlink" | "printed" | "folder";
 
 const KINDS: readonly RecordKind[] = [
   "open",
@@ -73,7 +65,7 @@ export interface JournalRecord {
 export function readJournal(file: string): JournalRecord[] {
   const journal = readFileSync(file);
   const records: JournalRecord[] = [];
-  for (let at = 0; at + 20 <= journal.length; ) {
+  for (let at = 0; at + 20 <= journal.length;) {
     const kind = KINDS[journal.readUInt32LE(at) - 1];
     const length = journal.readUInt32LE(at + 16);
     if (kind === undefined) throw new Error(`the journal is damaged at byte ${at}`);
@@ -235,7 +227,7 @@ function contentAfter(inode: Inode, survives: () => boolean): Buffer {
 function applied(content: Buffer, { kind, offset, bytes }: Change, survives: () => boolean): Buffer {
   if (kind === "truncate") return survives() ? resized(content, offset) : content;
   let result = content;
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const length = Math.min(bytes.length - at, SECTOR_BYTES - ((offset + at) % SECTOR_BYTES));
     if (survives()) result = written(result, offset + at, bytes.subarray(at, at + length));
     at += length;

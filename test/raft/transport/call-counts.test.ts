@@ -1,7 +1,7 @@
 // Compares the metrics of calls to and from peers with plain lists of the calls.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { ReceivedMetrics } from "../../../src/raft/transport/transport-metrics.js";
 import { ROUND_TRIP_BOUNDS_MS, RpcMetrics } from "../../../src/rpc/dialing/rpc-metrics.js";
@@ -51,7 +51,7 @@ test("counts every call once, and times the successful ones", async () => {
   });
 });
 
-test("counts inbound calls per peer, for at most 256 peers", () => {
+test("counts inbound calls per peer, for at most 256 peers", async () => {
   const step = fc.record({
     from: fc.bigInt(1n, 4n),
     rpc: fc.constantFrom("sendRaftMessage" as const, "installSnapshot" as const),
@@ -91,7 +91,7 @@ test("counts inbound calls per peer, for at most 256 peers", () => {
       })),
     );
   });
-  fc.assert(property, propertyRuns(25));
+  await fc.assert(property, propertyRuns(25));
   const many = new ReceivedMetrics();
   for (let id = 300n; id > 0n; id -= 1n) many.from(id).sendRaftMessage.begin();
   const known = many.view().received.map(({ from }) => Number(from));

@@ -64,7 +64,7 @@ async function serverThat(treat: (stream: ServerHttp2Stream, contentType?: strin
     sessions.add(session);
     session.on("error", () => {});
   });
-  server.on("stream", (stream, headers) => {
+  server.on("stream", (stream: ServerHttp2Stream, headers) => {
     stream.on("error", () => {});
     treat(stream, headers["content-type"]);
   });

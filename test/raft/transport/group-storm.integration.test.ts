@@ -1,7 +1,7 @@
 // Groups open and close at random while others send. Each receives exactly its own messages, and no state is left on either host
 // once all have closed.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, expect, it } from "vitest";
 import type { GroupId } from "../../../src/raft/core/types.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
@@ -69,7 +69,7 @@ const step = fc.record({
 it("each group receives its own messages while others close, and leaks nothing", async () => {
   const socketsBefore = openSockets();
   let index = 0;
-  const property = fc.asyncProperty(fc.array(step, { minLength: 20, maxLength: 40 }), async (steps) => {
+  const property = fc.property(fc.array(step, { minLength: 20, maxLength: 40 }), async (steps) => {
     const { clock, timers } = countingClock();
     const one = await startTestHost(1n, { sending: { clock } });
     const two = await startTestHost(2n, { limits: { maxSnapshotReceives: 100 } });
@@ -152,7 +152,7 @@ const fault = fc.oneof(
 );
 
 it("messages are never duplicated or reordered, and losses are reported", async () => {
-  const property = fc.asyncProperty(fc.array(fault, { minLength: 20, maxLength: 40 }), async (steps) => {
+  const property = fc.property(fc.array(fault, { minLength: 20, maxLength: 40 }), async (steps) => {
     const limits = { backoffMinMs: 1, backoffMaxMs: 2 };
     const [one, two] = [await startTestHost(1n, { limits }), await startTestHost(2n)];
     const wire = await relayTo(two.address);

@@ -1,6 +1,6 @@
 // Requests that match no route go unchanged to the page handler, or are rejected with a reason.
 
-import type { IncomingMessage } from "node:http";
+import type { IncomingMessage, ServerResponse } from "node:http";
 import { constants } from "node:http2";
 import type { Writable } from "node:stream";
 import { text } from "node:stream/consumers";
@@ -34,7 +34,7 @@ test.each([
         isEncrypted: "encrypted" in socket && socket.encrypted,
         connection: connectionOfRequest(request),
       });
-      response.writeHead(418, { "x-response": "1" });
+      (response as ServerResponse).writeHead(418, { "x-response": "1" });
       response.end("tea");
     },
   });
@@ -73,7 +73,7 @@ test.each(["before", "within"])(
 test("a page handler that throws mid-response causes no second response", async () => {
   const { open } = inMemoryNode({
     fallback: (_, response) => {
-      response.writeHead(200);
+      (response as ServerResponse).writeHead(200);
       setImmediate(() => response.end("the page"));
       throw new Error("no");
     },

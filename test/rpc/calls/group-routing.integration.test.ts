@@ -7,7 +7,7 @@ import {
   createGrpcTransport,
   createGrpcWebTransport,
 } from "@connectrpc/connect-node";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import type { GroupId } from "../../../src/raft/core/types.js";
@@ -185,7 +185,7 @@ describe("routing while groups open and close", () => {
     does: fc.constantFrom("open", "close", "call", "call"),
   });
 
-  it("a call gets the currently open routes, which are built only once", () => {
+  it("a call gets the currently open routes, which are built only once", async () => {
     const property = fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
       const open = new Map<GroupId, Routes>();
       const made: Routes[] = [];
@@ -215,6 +215,6 @@ describe("routing while groups open and close", () => {
         expect(new Set(made).size).toBe(made.length);
       }
     });
-    fc.assert(property, propertyRuns(60));
+    await fc.assert(property, propertyRuns(60));
   });
 });

@@ -2,7 +2,7 @@
 
 import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { ExchangeRequestSchema, ExchangeResponseSchema } from "../../../src/gen/service_pb.js";
 import {
@@ -44,8 +44,8 @@ function withTextOfBody<T extends object>(call: T) {
 }
 
 describe("the exchange codec", () => {
-  it("round-trips calls through protobuf-es", () => {
-    fc.assert(
+  it("round-trips calls through protobuf-es", async () => {
+    await fc.assert(
       fc.property(fc.array(call, { maxLength: 5 }), fc.array(id, { maxLength: 5 }), (calls, cancelled) => {
         const encoded = unframed(Buffer.concat(encodeRequest(calls, cancelled)));
         const message = fromBinary(ExchangeRequestSchema, encoded);
@@ -70,8 +70,8 @@ describe("the exchange codec", () => {
     );
   });
 
-  it("round-trips responses through protobuf-es", () => {
-    fc.assert(
+  it("round-trips responses through protobuf-es", async () => {
+    await fc.assert(
       fc.property(
         fc.array(
           response.filter(({ failed }) => !failed),
@@ -176,7 +176,7 @@ describe("the exchange codec", () => {
     expect([...inMessages([])]).toEqual([]);
   });
 
-  it("packs as many parts into a message as fit, in order", () => {
+  it("packs as many parts into a message as fit, in order", async () => {
     const body = new Uint8Array(2 * MAX_SHARED_BYTES);
     const length = fc.constantFrom(0, 10, 1_000, 20_000, 40_000, MAX_SHARED_BYTES, 2 * MAX_SHARED_BYTES);
     const sum = (parts: readonly { readonly body: Uint8Array }[]) =>
@@ -193,6 +193,6 @@ describe("the exchange codec", () => {
         if (next !== undefined) expect(sum([...message, next]) + more).toBeGreaterThan(MAX_SHARED_BYTES);
       }
     });
-    fc.assert(property, propertyRuns(100));
+    await fc.assert(property, propertyRuns(100));
   });
 });

@@ -77,7 +77,7 @@ async function peer(
   const sessions = new Set<ServerHttp2Session>();
   server.on("session", (session) => sessions.add(session.on("error", () => undefined)));
   let serve = serveFirst;
-  server.on("stream", (stream, { ":path": path }) => {
+  server.on("stream", (stream: ServerHttp2Stream, { ":path": path }) => {
     stream.on("error", () => undefined);
     if (path === EXCHANGE_PATH) serve(stream);
     else serveSingle(stream);

@@ -2,7 +2,7 @@
 // and finished streams leak no window, stream slot or header table space.
 
 import { constants } from "node:http2";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { encodeHeaders, encodeTrailers } from "../../../src/rpc/http2/header-encoder.js";
 import { ServerConnection } from "../../../src/rpc/http2/server-connection.js";
@@ -388,7 +388,7 @@ test.each(Object.entries(ENDS))(
   "a random sequence of actions leaks nothing when followed by %s",
   async (_, end) => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
+      fc.property(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
         vi.clearAllTimers();
         const conversation = new Conversation();
         const { client, connection, served } = conversation;

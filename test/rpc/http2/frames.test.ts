@@ -1,6 +1,6 @@
 // Frames cross the socket unchanged, however their bytes are split or coalesced.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { FrameInput } from "../../../src/rpc/http2/frame-input.js";
 import { FrameOutput } from "../../../src/rpc/http2/frame-output.js";
@@ -132,7 +132,7 @@ describe("frame output", () => {
   test("writes every frame in order, for any sizes and any reading speed", async () => {
     const length = fc.oneof(fc.nat(20), fc.nat(3_000), fc.constantFrom(1_015, 1_016, 2_048, 2_049, 16_384));
     const turns = fc.array(fc.array(length, { maxLength: 12 }), { maxLength: 4 });
-    const property = fc.asyncProperty(turns, fc.boolean(), async (lengthsByTurn, isRead) => {
+    const property = fc.property(turns, fc.boolean(), async (lengthsByTurn, isRead) => {
       const { writes, socket, output } = open();
       socket.isRead = isRead;
       const expected: Buffer[] = [];

@@ -2,7 +2,7 @@
 
 import { once } from "node:events";
 import { connect, constants, type IncomingHttpHeaders } from "node:http2";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { HeaderDecoder } from "../../../src/rpc/http2/header-decoder.js";
 import { encodeHeaders, encodeTrailers } from "../../../src/rpc/http2/header-encoder.js";
@@ -166,7 +166,7 @@ test("fields from Node's client round-trip as headers and trailers", async () =>
   const plain = (headers: IncomingHttpHeaders) =>
     Object.fromEntries(Object.entries(headers).filter(([name]) => name.startsWith("x-")));
   await fc.assert(
-    fc.asyncProperty(fields, async (sent) => {
+    fc.property(fields, async (sent) => {
       const stream = session.request({ ":path": "/", ...sent });
       const trailers = once(stream, "trailers");
       const [headers] = await once(stream, "response");
@@ -179,14 +179,14 @@ test("fields from Node's client round-trip as headers and trailers", async () =>
   await server.close();
 });
 
-test("cached blocks reflect table changes made by headers and trailers", () => {
+test("cached blocks reflect table changes made by headers and trailers", async () => {
   const added = (value: string) => Buffer.from([0x40, 3, ...Buffer.from("x-a"), 1, ...Buffer.from(value)]);
   const begin = [added("1"), added("2")];
   const step = fc.record({
     block: fc.constantFrom(...begin, Buffer.from([0xbe]), Buffer.from([0xbf])),
     followsBody: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { minLength: 4, maxLength: 12 }), (sequence) => {
       const reader = new RequestHeaderReader(10_000);
       const decoder = new HeaderDecoder(10_000);

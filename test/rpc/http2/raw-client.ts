@@ -151,7 +151,7 @@ export function clientOn(socket: Socket): Omit<RawClient, "close"> {
   const frames = new FrameSplitter();
   let hasEnded = false;
   let wake = (): void => undefined;
-  socket.on("data", (piece) => {
+  socket.on("data", (piece: Buffer) => {
     frames.push(piece);
     wake();
   });

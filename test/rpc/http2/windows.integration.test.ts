@@ -25,7 +25,7 @@ afterEach(() => client?.close());
 /** Reads this many bytes of responses. Returns the stream and size of each frame, in order of arrival. */
 async function read(bytes: number): Promise<[streamId: number, bytes: number][]> {
   const runs: [number, number][] = [];
-  for (let left = bytes; left > 0; ) {
+  for (let left = bytes; left > 0;) {
     const part = await client?.next(Type.data);
     if (part === undefined) throw new Error("the connection has ended");
     left -= part.payload.length;

@@ -7,7 +7,7 @@ import { type ClientHttp2Session, connect as connectHttp2, constants } from "nod
 import { get as getSecurely } from "node:https";
 import { connect, createServer, Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it, onTestFinished, test, vi } from "vitest";
 import { type TransportLimits, transportLimits } from "../../../src/raft/transport/limits.js";
 import { ConnectionLimiter } from "../../../src/rpc/listeners/connection-limiter.js";
@@ -95,7 +95,7 @@ test("only the oldest pending handshake is closed when there are too many", asyn
   const steps = fc.array(fc.tuple(fc.constantFrom("comes", "comes", "speaks", "leaves"), fc.nat()), {
     maxLength: 20,
   });
-  const property = fc.asyncProperty(steps, async (drawn) => {
+  const property = fc.property(steps, async (drawn) => {
     const server = createServer();
     const limits = transportLimits({ maxPendingHandshakes });
     const limiter = new ConnectionLimiter(server, { limits, logger: new RecordingLogger() });

@@ -38,7 +38,7 @@ async function start() {
   const listener = await listenHttp2({ ...options, http1: http1OnSharedPort(options) });
   onTestFinished(() => listener.close());
   const url = `http://127.0.0.1:${listener.address.port}`;
-  // The listener ends it. Node 20 can hang in `destroy` after some of several streams were reset.
+  // The listener ends it. Node.js can hang in `destroy` after some of several streams were reset.
   const session = connect(url).on("error", () => {});
   const headersOf = (type: string) => ({ origin: ORIGIN, "content-type": type });
   const open = (method: string, path: string, type = "application/json") =>

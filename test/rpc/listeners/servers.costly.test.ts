@@ -244,7 +244,7 @@ describe("the HTTP/2 listener", () => {
     for (let sent = 0; sent < PIECES; sent += 1) request.write(piece, () => (taken += 1));
     await response;
     const settled = async (count: () => number): Promise<number> => {
-      for (let before = -1; before < count(); ) {
+      for (let before = -1; before < count();) {
         before = count();
         for (let pings = 0; pings < 20; pings += 1) await new Promise((resolve) => session.ping(resolve));
       }

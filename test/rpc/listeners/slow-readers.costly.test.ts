@@ -41,7 +41,7 @@ describe("unread responses", () => {
       });
       session.on("error", () => undefined);
       onTestFinished(async () => {
-        // Node 20 hangs in `destroy` if one of several open streams was reset in the same turn.
+        // Node.js can hang in `destroy` if one of several open streams was reset in the same turn.
         await new Promise((resolve) => setImmediate(resolve));
         session.destroy();
       });
@@ -123,7 +123,7 @@ describe("long response streams", () => {
       protocol.http === "2" ? openOnHttp2(session, protocol) : openOnHttp1(listener.address.port, protocol);
     call.request.end(protocol.body(0));
     await call.response;
-    for (let before = -1; before < made; ) {
+    for (let before = -1; before < made;) {
       before = made;
       for (let pings = 0; pings < 20; pings += 1) await new Promise((resolve) => session.ping(resolve));
     }

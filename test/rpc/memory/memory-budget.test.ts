@@ -1,7 +1,7 @@
 // Tests which calls the memory budget cancels, and that its accounts add up. `memory-floods.long.test.ts` checks it against real
 // memory.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { ConnectionMemory, MemoryAccount, Trust } from "../../../src/rpc/memory/memory-budget.js";
 import { propertyRuns } from "../../support/property.js";
@@ -71,7 +71,7 @@ test("handlers of cancelled calls count against their share until they return", 
   expect(client.pin(500)).toBe(true);
 });
 
-test("any sequence of calls stays within the budget, and leaves nothing charged", () => {
+test("any sequence of calls stays within the budget, and leaves nothing charged", async () => {
   const step = fc.record({
     act: fc.constantFrom("open", "open", "add", "pin", "pin", "unpin", "close", "client", "peer"),
     which: fc.nat(),
@@ -98,5 +98,5 @@ test("any sequence of calls stays within the budget, and leaves nothing charged"
     for (const { account, pins } of calls) for (const bytes of pins) account.unpin(bytes);
     expect(budget.usedBytes).toBe(0);
   });
-  fc.assert(property, propertyRuns(100));
+  await fc.assert(property, propertyRuns(100));
 });

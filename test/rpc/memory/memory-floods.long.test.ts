@@ -231,7 +231,7 @@ test("a client that reads none of its error responses is disconnected", async ()
   // POST, http and a literal path in HPACK.
   const pseudo = Buffer.concat([Buffer.from([0x83, 0x86, 0x04, path.length]), path]);
   const block = Buffer.concat([pseudo, encodeTrailers([["content-type", "application/grpc"]])]);
-  for (let id = 1; !socket.destroyed; ) {
+  for (let id = 1; !socket.destroyed;) {
     const calls = Array.from({ length: 1_000 }, (_, nth) => id + 2 * nth);
     id += 2 * calls.length;
     const frames = calls.map((each) => frame(Type.headers, END_HEADERS | END_STREAM, each, block));

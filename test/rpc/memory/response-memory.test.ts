@@ -1,6 +1,6 @@
 // Tests in which order calls get memory for their responses, and which of them are evicted while others wait.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { ConnectionMemory, MemoryAccount } from "../../../src/rpc/memory/memory-budget.js";
 import { Reservation } from "../../../src/rpc/memory/reservation.js";
@@ -122,7 +122,7 @@ test("any sequence of calls leaves nothing reserved, and no call waiting", async
     bytes: fc.oneof(fc.integer({ min: 1, max: 3 * MIB }), fc.integer({ min: 1, max: MIB / 8 })),
   });
   const shared = Buffer.alloc(MIB);
-  const property = fc.asyncProperty(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
+  const property = fc.property(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
     const { budget, call } = server();
     const running: Call[] = [];
     const responded: Call[] = [];

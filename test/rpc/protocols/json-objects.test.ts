@@ -1,7 +1,7 @@
 // A JSON request may contain many objects and arrive in chunks that are split anywhere.
 
 import { Code } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { JsonObjects } from "../../../src/rpc/protocols/json-gateway.js";
 import { propertyRuns } from "../../support/property.js";
@@ -32,7 +32,7 @@ test("parses every object wherever the input is split", async () => {
     maxKeys: 3,
     noNullPrototype: true,
   });
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.array(object, { maxLength: 5 }),
     fc.constantFrom("", "\n", " \r\n\t"),
     fc.array(fc.nat(30), { maxLength: 8 }),

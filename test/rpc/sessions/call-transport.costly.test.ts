@@ -101,7 +101,7 @@ test.each<[string, (stream: ServerHttp2Stream) => void, boolean]>([
     false,
   ],
 ])("a call is unavailable if the server %s", async (_, end, isUnsent) => {
-  const server = createServer().on("stream", (stream) => {
+  const server = createServer().on("stream", (stream: ServerHttp2Stream) => {
     stream.on("error", () => {});
     stream.resume().on("end", () => setImmediate(end, stream));
   });
@@ -145,7 +145,7 @@ test("slow uploads neither block other calls nor exceed the memory budget", asyn
   }
   const uploads = Promise.all(Array.from({ length: UPLOADS }, () => client.upload(chunks())));
   // Flow control has stopped the uploads once several calls pass without a further chunk.
-  for (let before = -1; before !== sent; ) {
+  for (let before = -1; before !== sent;) {
     before = sent;
     for (const _ of [1, 2, 3]) expect((await client.create({})).value).toBe("passed");
   }

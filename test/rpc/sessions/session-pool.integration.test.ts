@@ -2,7 +2,7 @@
 
 import { once } from "node:events";
 import type { ClientHttp2Stream } from "node:http2";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { transportLimits } from "../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
@@ -66,7 +66,7 @@ test("a stream uses the first session with a free slot", async () => {
     opens: fc.integer({ min: 0, max: 16 }),
     ends: fc.array(fc.nat(), { maxLength: 6, size: "max" }),
   });
-  const property = fc.asyncProperty(fc.array(step, { minLength: 5, maxLength: 12 }), async (steps) => {
+  const property = fc.property(fc.array(step, { minLength: 5, maxLength: 12 }), async (steps) => {
     const sessions: unknown[] = [];
     const newSession = () =>
       new Http2Session({

@@ -57,7 +57,7 @@ async function writing(options: Partial<Http2SessionOptions> = {}) {
   const socket = sockets[0] ?? expect.fail();
   /** Reads more than the kernels' buffers hold. */
   const readMore = async (): Promise<void> => {
-    for (const end = socket.bytesRead + 20 * MIB; socket.bytesRead < end; )
+    for (const end = socket.bytesRead + 20 * MIB; socket.bytesRead < end;)
       if (socket.read() === null) await once(socket, "readable");
   };
   return { clock, session, connection, readMore };

@@ -1,6 +1,6 @@
 // A shared session is reference-counted, and at most one is open at a time.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { transportLimits } from "../../../src/raft/transport/limits.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
@@ -15,7 +15,7 @@ const sessionWith = (clock: ManualClock) =>
 const step = fc.constantFrom("acquire", "acquire", "release", "release", "wait", "wait long", "close");
 
 test("a shared session closes one second after its last user releases it", async () => {
-  const property = fc.asyncProperty(fc.array(step, { maxLength: 25, size: "max" }), async (steps) => {
+  const property = fc.property(fc.array(step, { maxLength: 25, size: "max" }), async (steps) => {
     const clock = new ManualClock();
     const opened: Http2Session[] = [];
     const shared = new SharedSession(clock, () => {

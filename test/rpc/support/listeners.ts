@@ -19,7 +19,9 @@ export interface PageListener extends Listener {
 
 /** Responds with 404, except to `/unanswered`, which stays open. */
 const fallback: NodeHandler = ({ url }, response) => {
-  if (url !== "/unanswered") response.writeHead(404).end();
+  if (url === "/unanswered") return;
+  response.statusCode = 404;
+  response.end();
 };
 
 /** @param identity if given, the listener requires TLS with a client certificate */

@@ -1,6 +1,6 @@
 // Messages are parsed identically however the stream is split into chunks.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import {
   FRAME_PREFIX_BYTES,
@@ -18,9 +18,10 @@ function prefixOf(length: number, flags?: number): Buffer {
   return prefix;
 }
 
-test("a frame is emitted with its last byte, and only a partial frame is buffered", () => {
+test("a frame is emitted with its last byte, and only a partial frame is buffered", async () => {
   const frame = fc.record({ flags: fc.nat(255), body: fc.uint8Array({ maxLength: MAX_BYTES }) });
-  const property = fc.property(fc.array(frame), fc.infiniteStream(fc.nat(20)), (frames, sizes) => {
+  const endlessSizes = fc.iterator(fc.nat(20), { minLength: Number.POSITIVE_INFINITY });
+  const property = fc.property(fc.array(frame), endlessSizes, (frames, sizes) => {
     const encoded = frames.map(({ flags, body }) => Buffer.concat([prefixOf(body.length, flags), body]));
     const all = Buffer.concat(encoded);
     const ends = encoded.map((_, nth) => Buffer.concat(encoded.slice(0, nth + 1)).length);
@@ -39,7 +40,7 @@ test("a frame is emitted with its last byte, and only a partial frame is buffere
     }
     expect(read).toEqual(frames);
   });
-  fc.assert(property, propertyRuns(50));
+  await fc.assert(property, propertyRuns(50));
 });
 
 test.each([MAX_BYTES + 1, 2 ** 31, 2 ** 32 - 1])(

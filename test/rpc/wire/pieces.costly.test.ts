@@ -1,6 +1,6 @@
 // Buffered chunks keep their contents and add little memory overhead, however small they are.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { FrameInput } from "../../../src/rpc/http2/frame-input.js";
 import { RequestHeaderReader } from "../../../src/rpc/http2/request-headers.js";
@@ -20,8 +20,8 @@ test("a million one-byte chunks are coalesced into fewer than 2,000", () => {
   expect(pieces.some(({ buffer }) => buffer === read.buffer)).toBe(false);
 });
 
-test("chunks of any size keep their bytes", () => {
-  fc.assert(
+test("chunks of any size keep their bytes", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 3_000 }), { maxLength: 10 }), (all) => {
       const pieces: Buffer[] = [];
       for (const piece of all) addPiece(pieces, Buffer.from(piece));

@@ -4,7 +4,7 @@
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
 import { newHardState } from "../../../src/raft/core/messages.js";
 import { GroupLogs } from "../../../src/raft/storage/group-logs.js";
@@ -150,7 +150,7 @@ class History {
 
 test("each group's state depends only on its own history", async () => {
   const [at] = await addressesFor(1);
-  const property = fc.asyncProperty(runs, async (chosen) => {
+  const property = fc.property(runs, async (chosen) => {
     const dataDir = temporaryFolder();
     const histories = IDS.map((id) => new History(id, at));
     for (const steps of [...chosen, []]) {

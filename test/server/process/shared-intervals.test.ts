@@ -1,6 +1,6 @@
 // The groups of a process tick together, regardless of when each one started.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { Ticker } from "../../../src/raft/runtime/ticker.js";
 import { withSharedIntervals } from "../../../src/server/process/shared-intervals.js";
@@ -49,7 +49,7 @@ test("callbacks repeat until cancelled, with one timer per period in use", async
     periodMs: fc.constantFrom(20, 50),
     at: fc.nat({ max: 5 }),
   });
-  const property = fc.asyncProperty(fc.array(step, { maxLength: 30 }), async (steps) => {
+  const property = fc.property(fc.array(step, { maxLength: 30 }), async (steps) => {
     const manual = new ManualClock();
     const clock = withSharedIntervals(manual);
     const started: {

@@ -4,7 +4,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import type { TlsMaterial } from "../../../src/rpc/dialing/tls.js";
@@ -209,7 +209,7 @@ test("after every reload, a node uses the newest valid files", async () => {
     { name: "key" as const, content },
   ]);
   const reloads = fc.array(fc.oneof(fc.array(write, { maxLength: 3 }), renewal), { maxLength: 8 });
-  const property = fc.asyncProperty(reloads, async (given) => {
+  const property = fc.property(reloads, async (given) => {
     const folder = new Folder();
     const plain = new PlainFiles();
     const node = await load(folder);

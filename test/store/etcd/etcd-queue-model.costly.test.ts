@@ -2,7 +2,7 @@
 // revocations.
 
 import { createClient } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { Election, type LeaderKey } from "../../../src/gen/etcd/election_pb.js";
 import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
@@ -120,7 +120,7 @@ test("an election matches a plain list in leader, value and order", async () => 
     }
     expect(await node.left()).toEqual(NOTHING);
   };
-  await fc.assert(fc.asyncProperty(steps, run), { ...propertyRuns(6), endOnFailure: true });
+  await fc.assert(fc.property(steps, run), { ...propertyRuns(6), endOnFailure: true });
 });
 
 test("a repeated resignation does not end a later leadership", async () => {

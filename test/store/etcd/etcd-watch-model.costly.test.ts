@@ -3,7 +3,7 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import {
   KV,
@@ -214,7 +214,7 @@ test("every watch of a stream matches the model and leaves nothing behind", asyn
     await stream.leave();
     expect(await node.left()).toEqual(NOTHING);
   };
-  await fc.assert(fc.asyncProperty(steps, run), propertyRuns(12));
+  await fc.assert(fc.property(steps, run), propertyRuns(12));
 });
 
 test("a progress notification never names a revision before the start of a watch", async () => {

@@ -43,7 +43,7 @@ const shown = ({ events }: WatchResponse) => events.map(({ kv }) => Buffer.from(
 
 test("a watch from a compacted revision reports the oldest retained one", async () => {
   const { put, send, next } = await connect({ historyRevisions: 5 });
-  for (let revision = 0n; revision < 20n; ) revision = await put("a");
+  for (let revision = 0n; revision < 20n;) revision = await put("a");
   send({ case: "createRequest", value: { key: bytes("a"), startRevision: 3n } });
   expect(await next()).toMatchObject({ created: true });
   expect(await next()).toMatchObject({ canceled: true, compactRevision: 16n });

@@ -2,7 +2,7 @@
 // states and snapshot bytes.
 
 import { create, toJson } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvStoreStateSchema } from "../../../src/gen/records/store_pb.js";
@@ -84,7 +84,7 @@ function viewOf(machine: KvStateMachine, since = 0n) {
 
 test("a store behaves the same after a restart or a snapshot install", async () => {
   await fc.assert(
-    fc.asyncProperty(steps(40), steps(40), async (before, after) => {
+    fc.property(steps(40), steps(40), async (before, after) => {
       const dirs = [1, 2, 3].map(() => temporaryFolder());
       const [running, stopped, installed] = await Promise.all(dirs.map(open));
       if (running === undefined || stopped === undefined || installed === undefined) throw new Error("none");
@@ -155,7 +155,7 @@ test("clearing or restoring a store leaves nothing of its old state", async () =
 
 test("a store restored from a backup behaves the same, with shifted revisions", async () => {
   await fc.assert(
-    fc.asyncProperty(steps(30), steps(30), async (before, after) => {
+    fc.property(steps(30), steps(30), async (before, after) => {
       const first = await open(temporaryFolder());
       const restored = await open(temporaryFolder());
       try {
@@ -313,7 +313,7 @@ test("restored leases are marked, and new lease ids skip those that a backup may
   }
 });
 
-test("sessions expire identically, however often they are reloaded from disk", () => {
+test("sessions expire identically, however often they are reloaded from disk", async () => {
   const limits = { maxSessions: 4, maxBytes: 4_000, maxIdleEntries: 12, maxResults: 3 };
   const step = fc.record({
     client: fc.nat(6),
@@ -324,7 +324,7 @@ test("sessions expire identically, however often they are reloaded from disk", (
     bytes: fc.constantFrom(2, 2, 400, 1_200),
     reload: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: "max" }), (all) => {
       const running = new KvSessions(limits);
       let loaded = new KvSessions(limits);

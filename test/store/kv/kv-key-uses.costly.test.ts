@@ -18,7 +18,7 @@ import {
   type Interceptor,
   type Transport,
 } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
@@ -444,7 +444,7 @@ test("a write that touches no key is within every prefix", () => {
   expect(use?.isWithin("mine/")).toBe(true);
 });
 
-test("a call is within a prefix only if every key that it may touch has that prefix", () => {
+test("a call is within a prefix only if every key that it may touch has that prefix", async () => {
   const letters = ["a", "b", "c", "d"];
   const keys = letters.flatMap((a) => [
     a,
@@ -452,7 +452,7 @@ test("a call is within a prefix only if every key that it may touch has that pre
   ]);
   const key = fc.constantFrom(...keys.filter((each) => each.length < 3 && !each.includes("d")));
   const end = fc.oneof(key, fc.constantFrom("", "\0"));
-  fc.assert(
+  await fc.assert(
     fc.property(key, end, fc.oneof(key, fc.constant("")), (from, to, within) => {
       fc.pre(to === "" || to === "\0" || from < to);
       const request = create(KV.method.range.input, { key: bytes(from), rangeEnd: bytes(to) });

@@ -1,7 +1,7 @@
 // Keys convert between bytes and text without loss, even if they are not valid UTF-8.
 
 import { isUtf8 } from "node:buffer";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { keyBytes, keyText } from "../../../src/store/kv/kv-key.js";
 import { propertyRuns } from "../../support/property.js";
@@ -15,7 +15,7 @@ test("valid UTF-8 converts unchanged", () => {
   }
 });
 
-test("any bytes round-trip, and distinct keys have distinct text", () => {
+test("any bytes round-trip, and distinct keys have distinct text", async () => {
   const pieces = fc.oneof(
     fc.uint8Array({ maxLength: 4 }),
     fc.string({ unit: "binary", maxLength: 3 }).map((text) => Uint8Array.from(Buffer.from(text))),
@@ -25,7 +25,7 @@ test("any bytes round-trip, and distinct keys have distinct text", () => {
       .map((bytes) => Uint8Array.from(bytes)),
   );
   const keys = fc.array(pieces, { maxLength: 6 }).map((parts) => Buffer.concat(parts));
-  fc.assert(
+  await fc.assert(
     fc.property(keys, keys, (a, b) => {
       expect(hex(keyBytes(keyText(a)))).toBe(hex(a));
       expect(keyText(a) === keyText(b)).toBe(a.equals(b));

@@ -1,7 +1,7 @@
 // Compares the store's results and state, for random commands, with a model that copies all entries at every revision.
 
 import { create, fromBinary, toBinary, toJson } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { type KvCommand, KvCommandSchema, KvResultSchema } from "../../../src/gen/records/store_pb.js";
 import { keyBytes } from "../../../src/store/kv/kv-key.js";
@@ -46,9 +46,9 @@ function changes(former: State = new Map(), state: State): string[] {
     .sort();
 }
 
-test("every result and every revision matches a plain model", () => {
+test("every result and every revision matches a plain model", async () => {
   const step = fc.record({ command: randomCommand, term: fc.constantFrom(1n, 1n, 1n, 2n) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60, size: "max" }), (steps) => {
       const { state, apply } = memoryStore();
       const plain = new PlainStore();

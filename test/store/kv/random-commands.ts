@@ -2,7 +2,7 @@
 // collide. A new kind of command must be added here, or this file fails to type-check.
 
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { TxnRequestSchema as EtcdTxnRequestSchema, RequestOpSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import {
   type AuthCommandSchema,

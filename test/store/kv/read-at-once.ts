@@ -22,7 +22,7 @@ export function readTxn(machine: Pick<KvStateMachine, "read">, txn: TxnRequest):
 
 export function eventsAt(history: KvHistory, revision: bigint): readonly KvEvent[] {
   const events: KvEvent[] = [];
-  for (let position: number | undefined = 0; position !== undefined; ) {
+  for (let position: number | undefined = 0; position !== undefined;) {
     const part = history.read(revision, prefixSpan(""), position);
     events.push(...part.events);
     position = part.next;

@@ -1,7 +1,7 @@
 // Tests per-caller limits and fair queuing among many concurrent callers.
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { CallerLimit } from "../../../src/store/users/caller-limit.js";
 import { RoundRobin } from "../../../src/store/users/round-robin.js";
@@ -62,7 +62,7 @@ test("each caller runs a few tasks, queues the next in order, and has the rest r
       expect(outcomes).toEqual(expected);
     }
   };
-  await fc.assert(fc.asyncProperty(steps, run), propertyRuns(60));
+  await fc.assert(fc.property(steps, run), propertyRuns(60));
 });
 
 test("a task that has waited runs in the async context of its own call", async () => {

@@ -1,7 +1,7 @@
 // Tests users without a server: etcd's rules for changes, what roles grant, and when logins expire.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import {
@@ -111,8 +111,8 @@ describe("auth changes", () => {
     }
   });
 
-  test("changes match the reference model and end the affected users' logins", () => {
-    fc.assert(
+  test("changes match the reference model and end the affected users' logins", async () => {
+    await fc.assert(
       fc.property(
         fc.boolean(),
         fc.array(authChange, { maxLength: 60, size: "max" }),
@@ -164,8 +164,8 @@ describe("auth changes", () => {
     );
   });
 
-  test("changing one permission leaves the role's others unchanged", () => {
-    fc.assert(
+  test("changing one permission leaves the role's others unchanged", async () => {
+    await fc.assert(
       fc.property(fc.array(permissionChange, { maxLength: 12 }), (changes) => {
         const auth = new KvAuth();
         const model = new PlainUsers();
@@ -343,7 +343,7 @@ describe("a login", () => {
     expect(limits?.refusal(KV.method.put, create(AuthRoleListRequestSchema))).toContain("roles of user u");
   });
 
-  test("allows a range if permissions cover every part of it", () => {
+  test("allows a range if permissions cover every part of it", async () => {
     const point = fc.constantFrom("a", "a\0", "aa", "b", "b\xff", "c", "d");
     const end = fc.oneof(point, fc.constantFrom("", "\0"));
     const range = fc
@@ -353,7 +353,7 @@ describe("a login", () => {
     /** Returns the exclusive end: a string after all others, or right after the single key. */
     const endOf = ([from, to]: readonly [string, string]) =>
       to === "" ? `${from}\0` : to === "\0" ? "\xff\xff" : to;
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(permission, { maxLength: 6 }),
         fc.array(range, { minLength: 6 }),

@@ -7,7 +7,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { MemoryStateMachine } from "../../../src/runtime.js";
 import { type ContractCase, stateMachineContract } from "../../../src/testing.js";
 import { List, list } from "../machines.js";
-import { type Disk, HAS_SQLITE, jsonFile, linkedFile, lmdb, rewrittenFile, sqlite } from "./disks.js";
+import { type Disk, jsonFile, linkedFile, lmdb, rewrittenFile, sqlite } from "./disks.js";
 import { type Freedom, type Mistake, TallyMachine } from "./tally-machine.js";
 
 const COMMANDS = ["ab", "cd", "ab", "ef", "gh", "cd", "ab", "kl"].map((key) => Buffer.from(key));
@@ -79,19 +79,17 @@ test.each<Freedom>([
 });
 
 describe.each([
-  { name: "LMDB with synchronous transactions", disk: lmdb("transactionSync"), exists: true },
-  { name: "LMDB with asynchronous transactions", disk: lmdb("childTransaction"), exists: true },
-  { name: "SQLite with a rollback journal", disk: sqlite("DELETE"), exists: HAS_SQLITE },
-  { name: "SQLite with a write-ahead log", disk: sqlite("WAL"), exists: HAS_SQLITE },
-])("on $name", ({ disk, exists }) => {
-  test.runIf(exists).each<Freedom>(["does nothing unusual", "restores in steps after storing the index 0"])(
+  { name: "LMDB with synchronous transactions", disk: lmdb("transactionSync") },
+  { name: "LMDB with asynchronous transactions", disk: lmdb("childTransaction") },
+  { name: "SQLite with a rollback journal", disk: sqlite("DELETE") },
+  { name: "SQLite with a write-ahead log", disk: sqlite("WAL") },
+])("on $name", ({ disk }) => {
+  test.each<Freedom>(["does nothing unusual", "restores in steps after storing the index 0"])(
     "a machine that %s passes",
     async (freedom) => expect(await failuresWith(freedom, disk)).toEqual([]),
   );
 
-  test
-    .runIf(exists)
-    .each<Mistake>(["stores its rows before their index", "stores the index of a restore first"])(
+  test.each<Mistake>(["stores its rows before their index", "stores the index of a restore first"])(
     "a machine that %s is told so",
     async (mistake) => expectOnly(CAUSES[mistake], await failuresWith(mistake, disk)),
   );

@@ -11,6 +11,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
 import { open } from "lmdb";
 
 export type Rows = Map<string, string>;
@@ -84,30 +85,15 @@ export function lmdb(transaction: "transactionSync" | "childTransaction"): (dir:
   };
 }
 
-/** The part of `node:sqlite` that is used here. The types of Node.js 20 lack the module. */
-interface Sqlite {
-  readonly DatabaseSync: new (
-    path: string,
-  ) => {
-    exec(sql: string): void;
-    prepare(sql: string): { run(...values: string[]): void; all(): { key: string; value: string }[] };
-    close(): void;
-  };
-}
-
-const SQLITE = process.getBuiltinModule("node:sqlite") as Sqlite | undefined;
-export const HAS_SQLITE: boolean = SQLITE !== undefined;
-
 export function sqlite(journal: "DELETE" | "WAL"): (dir: string) => Disk {
   return (dir) => {
-    if (SQLITE === undefined) throw new Error("this Node.js has no node:sqlite");
     mkdirSync(dir, { recursive: true });
-    const db = new SQLITE.DatabaseSync(join(dir, "rows.db"));
+    const db = new DatabaseSync(join(dir, "rows.db"));
     db.exec(`PRAGMA journal_mode = ${journal}; PRAGMA synchronous = OFF`);
     db.exec("CREATE TABLE IF NOT EXISTS rows (key TEXT PRIMARY KEY, value TEXT)");
     const all = db.prepare("SELECT key, value FROM rows");
     return {
-      rows: () => new Map(all.all().map(({ key, value }) => [key, value])),
+      rows: () => new Map(all.all().map(({ key, value }) => [String(key), String(value)])),
       commit(changes) {
         db.exec("BEGIN");
         for (const [key, value] of changes) {

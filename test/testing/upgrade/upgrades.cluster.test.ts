@@ -2,7 +2,7 @@
 
 import { readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import {
@@ -161,7 +161,7 @@ test("releases that start in any order keep every deposit, or refuse the folder 
     ["tables, tables", rescaled(durableFromTheStart())],
   ];
   const orders = fc.array(fc.constantFrom(...releases.keys()), { minLength: 5, maxLength: 5 });
-  const property = fc.asyncProperty(orders, async (order) => {
+  const property = fc.property(orders, async (order) => {
     const dir = temporaryFolder();
     let [deployed, balance] = ["", 0];
     for (const [history, machine] of order.map((at) => releases[at] ?? expect.fail())) {

@@ -10,7 +10,7 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import { configureTextEncoding, getTextEncoding } from "@bufbuild/protobuf/wire";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PutRequestSchema, TxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvCommandSchema, KvResultSchema } from "../../../src/gen/records/store_pb.js";
@@ -73,9 +73,9 @@ const messages = fc
   .oneof(frequent, fc.constantFrom(...schemas))
   .chain((schema) => messageOfType(schema, 3).map((init) => ({ schema, init })));
 
-test("encodes and decodes like protobuf-es, including corrupt input", () => {
+test("encodes and decodes like protobuf-es, including corrupt input", async () => {
   const changes = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 2 });
-  fc.assert(
+  await fc.assert(
     fc.property(messages, changes, fc.nat(), ({ schema, init }, changed, cut) => {
       const bytes = toBinary(schema, create(schema, init));
       expect(Buffer.compare(encodeMessage(schema, init), bytes)).toBe(0);

@@ -67,7 +67,7 @@ export class EtcdRows implements KvPin {
 
   page(table: TableName, _after: Uint8Array | undefined, maxBytes: number): readonly PinnedRow[] {
     const rows: PinnedRow[] = [];
-    for (let bytes = 0; bytes < maxBytes; ) {
+    for (let bytes = 0; bytes < maxBytes;) {
       const next = this.#tables[table]?.next();
       if (next === undefined || next.done === true) break;
       rows.push(next.value);

@@ -59,7 +59,7 @@ export class BackupFile {
   async *body(onProgress: (readBytes: number) => void = () => {}): AsyncGenerator<Uint8Array> {
     const size = Number(this.info.sizeBytes);
     let crc = 0;
-    for (let offset = 0; offset < size; ) {
+    for (let offset = 0; offset < size;) {
       // Each chunk has its own buffer, because the reader may keep it.
       const buffer = Buffer.allocUnsafeSlow(Math.min(READ_BYTES, size - offset));
       const { bytesRead } = await this.handle.read(buffer, 0, buffer.length, offset);

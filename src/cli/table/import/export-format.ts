@@ -34,7 +34,7 @@ export function isWrittenByExport(row: string): boolean {
 
 /** PostgreSQL and MySQL break base64 into lines. */
 function joinBase64Lines(json: unknown): void {
-  for (const pending = [json]; pending.length > 0; ) {
+  for (const pending = [json]; pending.length > 0;) {
     const item = pending.pop();
     if (!isObject(item)) continue;
     const isBytes = "$" in item && (item.$ === "bytes" || item.$ === "buffer");

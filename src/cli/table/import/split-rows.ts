@@ -48,7 +48,7 @@ class RowSplitter {
   #isEscaped = false;
 
   *split(piece: string): Generator<RowText> {
-    for (let at = 0; at < piece.length; ) {
+    for (let at = 0; at < piece.length;) {
       const place = this.#place;
       if (place === undefined) {
         at = this.#skipToRow(piece, at);

@@ -74,7 +74,7 @@ class StateCopier {
   /** Returns false when the copy is complete. */
   step(): boolean {
     const stack = this.#open;
-    for (this.#valuesInStep = 0; this.#valuesInStep < VALUES_PER_STEP && stack.length > 0; ) {
+    for (this.#valuesInStep = 0; this.#valuesInStep < VALUES_PER_STEP && stack.length > 0;) {
       this.#valuesInStep += 1;
       const open = stack[stack.length - 1] as OpenCopy;
       if (open.at === open.source.values.length) stack.pop();

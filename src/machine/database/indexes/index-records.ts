@@ -170,7 +170,7 @@ function* rowsInRun(
   };
   for (const record of records.range({ start: run, end: run + AFTER_PREFIX })) add(rowKeyOf(index, record));
   const writes = log && new RangeWrites(log, tablePrefix(index.table));
-  for (let rest = bounds; ; ) {
+  for (let rest = bounds; ;) {
     const [next] = sorted.first(rest, 1);
     if (next === undefined) return;
     const current = read(next.rowKey);

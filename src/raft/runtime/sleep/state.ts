@@ -23,9 +23,7 @@ export interface Sleeping {
 }
 
 export type State =
-  | { readonly kind: "awake" }
-  | Sleeping
-  | { readonly kind: "halted"; readonly wasAsleep: boolean };
+  { readonly kind: "awake" } | Sleeping | { readonly kind: "halted"; readonly wasAsleep: boolean };
 
 export const AWAKE: State = { kind: "awake" };
 

@@ -25,12 +25,7 @@ export interface ReplicaPositions {
  * - `beyondLog`: the state is ahead of the log, and nothing explains it.
  */
 export type StatePosition =
-  | "withinLog"
-  | "beforeSnapshot"
-  | "beforeBootstrap"
-  | "lost"
-  | "restored"
-  | "beyondLog";
+  "withinLog" | "beforeSnapshot" | "beforeBootstrap" | "lost" | "restored" | "beyondLog";
 
 export function statePosition(positions: ReplicaPositions): StatePosition {
   const { appliedIndex, boundary, lastIndex, snapshotIndex, installedSnapshot } = positions;

@@ -173,7 +173,7 @@ export async function checksumOfFile(handle: FileHandle, length: number): Promis
 /** Yields the first `length` bytes, or the whole file if it is shorter. The chunks share one buffer. */
 export async function* chunksOfFile(handle: FileHandle, length: number): AsyncGenerator<Uint8Array> {
   const buffer = Buffer.allocUnsafe(Math.max(1, Math.min(READ_BYTES, length)));
-  for (let offset = 0; offset < length; ) {
+  for (let offset = 0; offset < length;) {
     const { bytesRead } = await handle.read(buffer, 0, Math.min(buffer.length, length - offset), offset);
     if (bytesRead === 0) break;
     yield buffer.subarray(0, bytesRead);

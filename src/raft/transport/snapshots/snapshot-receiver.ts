@@ -135,7 +135,7 @@ export class IncomingSnapshots {
   ): Promise<() => void> {
     const { snapshotId } = descriptor;
     const small = isSmall(descriptor);
-    for (let earlier = this.#find(group, snapshotId); earlier !== undefined; ) {
+    for (let earlier = this.#find(group, snapshotId); earlier !== undefined;) {
       earlier.abort(new TransportError("stopped", "the sender has started this snapshot again"));
       await watch.guard(earlier.ended);
       earlier = this.#find(group, snapshotId);

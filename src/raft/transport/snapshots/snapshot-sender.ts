@@ -81,7 +81,8 @@ export class SnapshotSender {
 
   constructor(options: SnapshotSenderOptions) {
     this.#options = options;
-    const { maxSnapshotSends: concurrency } = options.limits;
+    // The limit may be a fraction, such as half of the cores, but p-queue takes only integers.
+    const concurrency = Math.ceil(options.limits.maxSnapshotSends);
     this.#small = new FairQueue(concurrency);
     this.#large = new FairQueue(concurrency);
     this.#rateLimiter = new RateLimiter(options.clock, options.limits.maxSnapshotBytesPerSecond);
@@ -212,7 +213,7 @@ export class SnapshotSender {
       );
     }
     const data = new Uint8Array(size);
-    for (let offset = 0; offset < size; ) {
+    for (let offset = 0; offset < size;) {
       const piece = (await reader?.read(offset, size - offset)) ?? data;
       if (piece.length === 0) throw new TransportError("rejected", `the snapshot's file ends at ${offset}`);
       data.set(piece, offset);
@@ -284,7 +285,7 @@ export class SnapshotSender {
     const chunkBytes = this.#rateLimiter.pieceBytes(withinMs, maxChunkBytes);
     // The buffer can be reused, because the next chunk is read only after this one has left the process.
     const memory = new Uint8Array(chunkBytes);
-    for (let offset = from; offset < size; ) {
+    for (let offset = from; offset < size;) {
       // Each side handles one chunk per turn of its event loop, so a busy program needs large ones. The last window of bytes
       // may still be in buffers. A resumed transfer keeps small chunks, because large ones may have ended the last attempt.
       const provenBytes = from === 0 ? offset - limits.streamWindowBytes : 0;

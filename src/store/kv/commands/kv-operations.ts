@@ -60,8 +60,7 @@ export type OperationResult =
 
 /** Why a transaction changed nothing. */
 export type Refusal =
-  | LeaseProblem
-  | { readonly problem: "keyNotFound" | "tooManyDeletions" | "resultTooLarge" | "tooManyReads" };
+  LeaseProblem | { readonly problem: "keyNotFound" | "tooManyDeletions" | "resultTooLarge" | "tooManyReads" };
 
 export interface ResultLimit {
   /** The size limit of a transaction's whole result. */

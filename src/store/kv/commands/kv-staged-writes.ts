@@ -85,7 +85,7 @@ export class StagedWrites {
   }
 
   *#putsWithin(bounds: Bounds): Generator<StagedPut, undefined> {
-    for (let rest = bounds; ; ) {
+    for (let rest = bounds; ;) {
       const page = this.#puts.first(rest, PUTS_PER_PAGE);
       yield* page;
       const last = page[PUTS_PER_PAGE - 1];

@@ -135,7 +135,7 @@ export class LeaseTerm {
 
   #expireDue(): void {
     const nowMs = this.#options.nowMs();
-    for (let examined = 0; examined < 5 * BATCH_LEASES; ) {
+    for (let examined = 0; examined < 5 * BATCH_LEASES;) {
       const due = this.#expiries.takeDue(nowMs, MAX_EXPIRING - this.#expiringCount);
       if (due.length === 0) return;
       examined += due.length;

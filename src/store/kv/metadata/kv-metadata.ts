@@ -36,7 +36,7 @@ export function metadataRow(change: MetadataChange, arena: RecordArena): StoredR
 /** Returns the bodies of all sessions or all leases. @throws StorageFault */
 export function readMetadata(file: TableFile, kind: MetadataKind): readonly Uint8Array[] {
   const bodies: Uint8Array[] = [];
-  for (let rest: Bounds | undefined = { start: `${kind}/`, end: `${kind}0` }; rest !== undefined; ) {
+  for (let rest: Bounds | undefined = { start: `${kind}/`, end: `${kind}0` }; rest !== undefined;) {
     const chunk = file.scan("about", rest, Number.POSITIVE_INFINITY);
     for (const { value } of chunk.rows) if (value !== undefined) bodies.push(value);
     rest = boundsAfter(rest, chunk);

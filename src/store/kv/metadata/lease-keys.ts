@@ -53,7 +53,7 @@ export class LeaseKeys {
 
   /** Whether every key is in one of the spans. It checks at most one key for each span. */
   areWithin(spans: readonly Pick<KeySpan, "start" | "end">[]): boolean {
-    for (let key = this.#firstFrom(""); key !== undefined; ) {
+    for (let key = this.#firstFrom(""); key !== undefined;) {
       const bytes = Buffer.from(key, "latin1");
       const span = spans.find(
         ({ start, end }) => start.compare(bytes) <= 0 && (end === undefined || end.compare(bytes) > 0),
@@ -77,14 +77,6 @@ export class LeaseKeys {
     return this.values();
   }
 
-  *entries(): Generator<[string, string], undefined> {
-    for (const key of this) yield [key, key];
-  }
-
-  forEach(visit: (value: string, key: string, set: ReadonlySet<string>) => void, thisArg?: unknown): void {
-    for (const key of this) visit.call(thisArg, key, key, this);
-  }
-
   #firstFrom(binary: string): string | undefined {
     const { block, keys, at } = this.#find(binary);
     return keys[at] ?? this.#blocks[block + 1]?.keys[0];
@@ -95,7 +87,7 @@ export class LeaseKeys {
     const block = intervalOf(this.#blocks, binary);
     const keys = this.#blocks[block]?.keys ?? [];
     let at = 0;
-    for (let high = keys.length; at < high; ) {
+    for (let high = keys.length; at < high;) {
       const middle = (at + high) >>> 1;
       if ((keys[middle] ?? binary) < binary) at = middle + 1;
       else high = middle;

@@ -75,7 +75,7 @@ export class BufferedTable<V> {
 
   /** The first row within the bounds, in their direction. */
   first(bounds: Bounds): { readonly key: string; readonly value: V } | undefined {
-    for (let rest: Bounds | undefined = bounds; rest !== undefined; ) {
+    for (let rest: Bounds | undefined = bounds; rest !== undefined;) {
       const chunk = this.scan(rest, 1);
       for (const { key, value } of chunk.rows) if (value !== undefined) return { key, value };
       rest = boundsAfter(rest, chunk);

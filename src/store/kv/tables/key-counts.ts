@@ -55,7 +55,7 @@ export class KeyCounts {
 
   #keys(start: string, end: string | undefined, enough = Number.POSITIVE_INFINITY): string[] {
     const keys: string[] = [];
-    for (let rest: Bounds | undefined = { start, end }; rest !== undefined && keys.length < enough; ) {
+    for (let rest: Bounds | undefined = { start, end }; rest !== undefined && keys.length < enough;) {
       const chunk = this.#table.scanKeys(rest, Math.min(enough, 2 * BLOCK_KEYS));
       for (const { key, value } of chunk.rows) if (value !== undefined) keys.push(key);
       rest = boundsAfter(rest, chunk);

@@ -58,7 +58,7 @@ export class KvReader {
     let held: string[] = [];
     let group = "";
     let limit = Math.min(expected, CHUNK_ROWS);
-    for (let rest: Bounds | undefined = storedBounds(span, reverse); rest !== undefined; ) {
+    for (let rest: Bounds | undefined = storedBounds(span, reverse); rest !== undefined;) {
       const chunk = this.#versions.scan(rest, limit, this.#revision);
       let found: KeyRecord[] = [];
       for (const { key, value: record } of chunk.rows) {
@@ -99,7 +99,7 @@ export class KvReader {
     let count = this.#versions.count(storedBounds(span));
     if (this.#revision === undefined) return count;
     if (end.revision - this.#revision > count + CHUNK_ROWS) return yield* this.#countByScan(span);
-    for (let from: LogPosition = { revision: this.#revision + 1n, position: 0 }; isBefore(from, end); ) {
+    for (let from: LogPosition = { revision: this.#revision + 1n, position: 0 }; isBefore(from, end);) {
       const changes = log.pageFrom(from)?.changes ?? [];
       for (const change of changes) {
         if (isBefore(change, from) || !isBefore(change, end) || change.key === "") continue;

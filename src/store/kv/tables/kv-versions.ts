@@ -165,7 +165,7 @@ export class KvVersions {
 
   /** The log does not say which changes were deletions, so every key that was replaced gets a row for one. */
   #buildIndexes(): void {
-    for (let page = this.log.pageAfter(""); page !== undefined; ) {
+    for (let page = this.log.pageAfter(""); page !== undefined;) {
       for (const change of page.changes) {
         if (change.previous === undefined) continue;
         const stored = storedKey(change.key);

@@ -1,7 +1,6 @@
 // The unhealthy groups, a page at a time.
 
 import { useState } from "preact/hooks";
-import { groupBy } from "../../../admin/diagnosis/group-by.js";
 import type { GroupReport } from "../../../gen/service_pb.js";
 import { host } from "../calls.js";
 import { AsOf } from "../parts/as-of.js";
@@ -34,7 +33,7 @@ export function UnhealthyGroups({ led, isUnreachable }: UnhealthyGroupsProps) {
   if (response === undefined)
     return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
   const { page, from } = response;
-  const groups = [...groupBy(page.groups, ({ id }) => id)];
+  const groups = [...Map.groupBy(page.groups, ({ id }) => id)];
   if (groups.length === 0 && from === 0n) {
     if (isUnreachable) return null;
     if (problem !== undefined) return <AsOf polled={polled} />;
@@ -88,7 +87,7 @@ interface RowProps {
 }
 
 function GroupRow({ id, reports }: RowProps) {
-  const alike = groupBy(reports, ({ state, leaderId, problem }) => `${state} ${leaderId} ${problem}`);
+  const alike = Map.groupBy(reports, ({ state, leaderId, problem }) => `${state} ${leaderId} ${problem}`);
   return (
     <tr>
       <th scope="row">

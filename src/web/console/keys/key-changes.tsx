@@ -21,7 +21,7 @@ async function changesBefore(key: string, modRevision: bigint, signal: AbortSign
   const entries: KeyValue[] = [];
   const range = { range: { case: "key", value: key } } as const;
   try {
-    for (let revision = modRevision; entries.length < MAX_CHANGES; ) {
+    for (let revision = modRevision; entries.length < MAX_CHANGES;) {
       const page = await readFresh((consistency, timeoutMs) =>
         kv.range({ range, revision, consistency }, { signal, timeoutMs }),
       );

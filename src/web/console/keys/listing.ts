@@ -30,7 +30,7 @@ export async function listLevel(
   const rows: Row[] = [];
   const end = endOf(prefix);
   let revision: bigint | undefined;
-  for (let from = start; ; ) {
+  for (let from = start; ;) {
     const range = { range: { case: "interval", value: { start: from, end } } } as const;
     const page = await readFresh((consistency, timeoutMs) =>
       kv.range({ range, limit: KEYS_PER_PAGE, keysOnly: true, consistency }, { signal, timeoutMs }),
@@ -82,7 +82,7 @@ export async function* search(prefix: string, text: string, signal: AbortSignal)
   const wanted = text.toLowerCase();
   const keys: string[] = [];
   let searched = 0;
-  for (let pageToken: Uint8Array = new Uint8Array(); ; ) {
+  for (let pageToken: Uint8Array = new Uint8Array(); ;) {
     const range = { range: { case: "prefix", value: prefix } } as const;
     const page = await readFresh((consistency, timeoutMs) =>
       kv.range(

@@ -16,8 +16,7 @@ export const SPEEDS = [0.25, 0.5, 1, 2, 4] as const;
 const MAX_NODES = 7;
 
 export type Choice =
-  | { readonly kind: "node"; readonly id: NodeId }
-  | { readonly kind: "message"; readonly number: number };
+  { readonly kind: "node"; readonly id: NodeId } | { readonly kind: "message"; readonly number: number };
 
 const MAX_RECENT = 10;
 

@@ -21,10 +21,7 @@ test.for<[string, string[]]>([
   ["a worker's options", ["--eval", IN_WORKER]],
 ])(
   "a node whose state fills most of a heap limited by %s warns once, and can still take a snapshot",
-  async ([, flags], { skip }) => {
-    const lacksFlag =
-      flags[0]?.startsWith(PERCENTAGE) && !process.allowedNodeEnvironmentFlags.has(PERCENTAGE);
-    const node = (lacksFlag ? process.env["NEWEST_NODE"] : process.execPath) ?? skip();
+  async ([, flags]) => {
     const [port] = await freePorts(1);
     const args = [
       "--expose-gc",
@@ -34,7 +31,7 @@ test.for<[string, string[]]>([
       temporaryFolder(),
       `127.0.0.1:${port}`,
     ];
-    const { stdout } = await promisify(execFile)(node, args);
+    const { stdout } = await promisify(execFile)(process.execPath, args);
     expect(stdout.trim().split("\n")).toEqual(["started", "warned", "saved"]);
   },
 );

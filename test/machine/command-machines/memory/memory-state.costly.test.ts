@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { deserialize, serialize } from "node:v8";
 import { runInNewContext, runInThisContext } from "node:vm";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../../../src/machine/index.js";
@@ -27,7 +27,7 @@ async function contentsOf(stateMachine: StateMachine): Promise<unknown[]> {
 
 test("a program gives the same state on a plain object, through the journal, across rollbacks and across snapshots", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(fc.tuple(anySteps, anySteps), { maxLength: 5 }), async (history) => {
+    fc.property(fc.array(fc.tuple(anySteps, anySteps), { maxLength: 5 }), async (history) => {
       const model = initial();
       const [direct, rolledBack, restored] = [
         await standalone(editor),
@@ -55,7 +55,7 @@ test("a program gives the same state on a plain object, through the journal, acr
 
 test("a scan lists the state at which it began, while commands continue", async () => {
   await fc.assert(
-    fc.asyncProperty(anySteps, fc.array(anySteps, { maxLength: 8 }), async (first, meanwhile) => {
+    fc.property(anySteps, fc.array(anySteps, { maxLength: 8 }), async (first, meanwhile) => {
       const { commands, stateMachine } = await standalone(editor);
       await commands.keep(first);
       const expected = await contentsOf(stateMachine);
@@ -225,7 +225,7 @@ test("any plain value survives as input, result and snapshot", async () => {
     fc.constantFrom("\ud800", '{"$":', Buffer.of(1)),
   );
   await fc.assert(
-    fc.asyncProperty(value, async (given) => {
+    fc.property(value, async (given) => {
       const result = await leader.commands.set(given);
       await copyState(leader.stateMachine, follower.stateMachine);
       expect({ result, restored: follower.stateMachine.state.value }).toEqual({

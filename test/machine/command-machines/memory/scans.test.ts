@@ -1,6 +1,6 @@
 // Tests queries on a state in memory that earlier queries have scanned, because a scan reaches objects in a faster way.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { defineMachine } from "../../../../src/machine/index.js";
 import { copyValue, encodeValue } from "../../../../src/protocol/values/plain-data.js";
@@ -44,7 +44,7 @@ test("a query gives the same result as on plain objects, and changes nothing", a
   const { queries, stateMachine } = await scanned();
   const step = fc.tuple(fc.constantFrom(...EDITS, ...READS), fc.integer({ min: -3, max: 4 }));
   await fc.assert(
-    fc.asyncProperty(fc.array(step), async (steps) => {
+    fc.property(fc.array(step), async (steps) => {
       const program = (state: State) => steps.map(([run, n]) => run(state, n));
       expect(encodeValue(await queries.run(program))).toBe(encodeValue(program(initial())));
       expect(encodeValue(stateMachine.state.part, { isStrict: true })).toBe(encodeValue(initial()));

@@ -1,7 +1,7 @@
 // Snapshots, restores and migrations of a state in memory, with a pause wherever one is possible.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { StateBuilder, TrackedState } from "../../../../src/machine/command-machines/memory/tracked-state.js";
@@ -32,7 +32,7 @@ async function during<T>(work: Promise<T>, act: () => unknown): Promise<T> {
 /** Returns the texts of the records that hold the state. */
 function stateTexts(body: Buffer): string[] {
   const texts: string[] = [];
-  for (let at = 8; at < body.length; ) {
+  for (let at = 8; at < body.length;) {
     const valueAt = at + 6 + body.readUInt16BE(at);
     const end = valueAt + body.readUInt32BE(at + 2);
     if (body.toString("latin1", at + 6, valueAt) === "s") texts.push(body.toString("utf8", valueAt, end));
@@ -94,7 +94,7 @@ test.each([
     });
     const anyRounds = fc.array(fc.tuple(anySteps, anyCalls, fc.boolean()), { minLength: 2, maxLength: 4 });
     await fc.assert(
-      fc.asyncProperty(anyRounds, async (rounds) => {
+      fc.property(anyRounds, async (rounds) => {
         const model = initial();
         let source = await standalone(machine, { ...setup, clock: hastyClock() });
         for (const [first, calls, switches] of rounds) {
@@ -125,7 +125,7 @@ test.each([
 test("a migration in slices gives what it gives on plain objects, and later snapshots preserve that", async () => {
   const previous = padded();
   await fc.assert(
-    fc.asyncProperty(anySteps, anySteps, anySteps, fc.boolean(), async (first, ofNew, ofOld, isCustom) => {
+    fc.property(anySteps, anySteps, anySteps, fc.boolean(), async (first, ofNew, ofOld, isCustom) => {
       const migrate = (state: State, old: State): void => {
         edit(state, ofNew);
         edit(old, ofOld);
@@ -161,7 +161,7 @@ function decodeInPieces(text: string, size: number): unknown {
   return finish(builder.end()).root;
 }
 
-test("the text of any value is the same in pieces, in a copy, and after being cut anywhere", () => {
+test("the text of any value is the same in pieces, in a copy, and after being cut anywhere", async () => {
   const tricky = fc.string({ unit: fc.constantFrom(...'"\\[]{},:$1😀', '{"$":', "__proto__"), maxLength: 4 });
   const anyValue = fc.anything({
     key: tricky,
@@ -172,7 +172,7 @@ test("the text of any value is the same in pieces, in a copy, and after being cu
     withSet: true,
     withNullPrototype: true,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(anyValue, fc.integer({ min: 1, max: 60 }), (value = null, size) => {
       const text = encodeValue(value);
       expect([...TrackedState.of(value).pin().pieces()].join("")).toBe(text);

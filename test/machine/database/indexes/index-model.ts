@@ -1,6 +1,6 @@
 // A plain implementation of the order and the bounds of an index, and random rows that make it difficult.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 export type Key = number | string | [number] | [number, string];
 export type Row = [key: Key, value: unknown];

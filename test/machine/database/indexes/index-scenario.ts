@@ -3,7 +3,7 @@
 
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { z } from "zod";
 import { NotYetReadable } from "../../../../src/machine/errors.js";
 import {
@@ -477,7 +477,7 @@ const steps = fc.oneof(
 );
 
 export async function checkIndexes(runs: number, startCluster: StartCluster): Promise<void> {
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.record({
       seed: fc.nat(),
       first: indexSets,

@@ -79,7 +79,7 @@ export class Callers {
 
 async function readRows(body: SnapshotReader): Promise<readonly string[]> {
   const chunks: Uint8Array[] = [];
-  for (let offset = 0; offset < body.sizeBytes; ) {
+  for (let offset = 0; offset < body.sizeBytes;) {
     const chunk = await body.read(offset, body.sizeBytes);
     chunks.push(chunk);
     offset += chunk.length;

@@ -3,7 +3,7 @@
 
 import assert from "node:assert/strict";
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
   type ConfChangeSingle,
@@ -115,8 +115,8 @@ function trackerAfter(...inputs: readonly string[]): ProgressTracker {
 }
 
 describe("a sequence of changes", () => {
-  test("matches a model of plain sets and tracks exactly the members", () => {
-    fc.assert(
+  test("matches a model of plain sets and tracks exactly the members", async () => {
+    await fc.assert(
       fc.property(fc.array(command, { maxLength: 25 }), (commands) => {
         const tracker = trackerAfter("v1");
         let model: Model = { wanted: new Map([[1n, "voter"]]), outgoing: new Set(), autoLeave: false };
@@ -150,8 +150,8 @@ describe("a sequence of changes", () => {
     );
   });
 
-  test("gives the same membership one by one as in one joint change", () => {
-    fc.assert(
+  test("gives the same membership one by one as in one joint change", async () => {
+    await fc.assert(
       fc.property(fc.array(change, { maxLength: 8 }), (changes) => {
         // No change names node 9, so there is always a voter.
         const [oneByOne, atOnce] = [trackerAfter("v9"), trackerAfter("v9")];

@@ -1,7 +1,7 @@
 // Covers how a proposed change is interpreted, round trips of both wire formats, and invalid bytes.
 
 import { clone, create, equals, toBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
   type ConfChange,
@@ -104,8 +104,8 @@ describe("a change", () => {
 });
 
 describe("the wire format", () => {
-  test("V1 and V2 changes round-trip", () => {
-    fc.assert(
+  test("V1 and V2 changes round-trip", async () => {
+    await fc.assert(
       fc.property(fc.oneof(v1, v2), (change) => {
         const { entryType, data } = encodeConfChange(change);
         expect(entryType).toBe(isV2(change) ? EntryType.EntryConfChangeV2 : EntryType.EntryConfChange);
@@ -122,8 +122,8 @@ describe("the wire format", () => {
     ]);
   });
 
-  test("arbitrary bytes either decode or throw a ConfChangeError", () => {
-    fc.assert(
+  test("arbitrary bytes either decode or throw a ConfChangeError", async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), fc.boolean(), (data, newer) => {
         const entryType = newer ? EntryType.EntryConfChangeV2 : EntryType.EntryConfChange;
         try {

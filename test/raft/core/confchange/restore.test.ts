@@ -1,5 +1,5 @@
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type ConfState, ConfStateSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { confStateEquals } from "../../../../src/raft/core/confchange/conf-change.js";
@@ -41,8 +41,8 @@ const soundConfState: fc.Arbitrary<ConfState> = fc
   });
 
 describe("restoring a membership", () => {
-  test("round-trips, with fresh progress for every member", () => {
-    fc.assert(
+  test("round-trips, with fresh progress for every member", async () => {
+    await fc.assert(
       fc.property(soundConfState, (stored) => {
         const tracker = newTracker();
         restore(tracker, 20n, stored);

@@ -1,6 +1,6 @@
 // Checks MemoryStorage against the `Storage` contract, first case by case, then against a plain array.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { beforeEach, describe, expect, test } from "vitest";
 import {
   type GetEntriesContext,
@@ -217,8 +217,8 @@ const action = fc.oneof(
   fc.record({ kind: fc.constant("install" as const), ahead: fc.bigInt(-2n, 3n), term: fc.bigInt(1n, 5n) }),
 );
 
-test("matches a plain array under random appends, compactions and snapshots", () => {
-  fc.assert(
+test("matches a plain array under random appends, compactions and snapshots", async () => {
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 20 }), (actions) => {
       const memory = new MemoryStorage();
       /** The terms from `boundary` on. The first is that of the last compacted entry. */

@@ -2,7 +2,7 @@
 // log considers persisted must be on the simulated disk.
 
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { test } from "vitest";
 import {
   type Entry,
@@ -264,8 +264,8 @@ function take(bench: Bench, step: Action): void {
   }
 }
 
-test("a log matches a plain array, and its persisted entries are on the disk", () => {
-  fc.assert(
+test("a log matches a plain array, and its persisted entries are on the disk", async () => {
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 30 }), (actions) => {
       const bench = new Bench();
       for (const step of actions) {
@@ -277,8 +277,8 @@ test("a log matches a plain array, and its persisted entries are on the disk", (
   );
 });
 
-test("every slice matches a plain array, with and without a size limit", () => {
-  fc.assert(
+test("every slice matches a plain array, with and without a size limit", async () => {
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 15 }), fc.nat(40), (actions, maxBytes) => {
       const bench = new Bench();
       for (const step of actions) take(bench, step);
@@ -288,8 +288,8 @@ test("every slice matches a plain array, with and without a size limit", () => {
   );
 });
 
-test("findConflictByTerm matches a linear scan", () => {
-  fc.assert(
+test("findConflictByTerm matches a linear scan", async () => {
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 20 }), (actions) => {
       const bench = new Bench();
       for (const step of actions) take(bench, step);

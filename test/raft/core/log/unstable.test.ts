@@ -1,7 +1,7 @@
 // Checks the unstable tail of the log, first case by case, then against a plain array.
 
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
   type Entry,
@@ -227,8 +227,8 @@ function take(unstable: Unstable, plain: PlainTail, step: Action): void {
   }
 }
 
-test("a tail matches a plain array, and returned slices never change", () => {
-  fc.assert(
+test("a tail matches a plain array, and returned slices never change", async () => {
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 30 }), (actions) => {
       const unstable = new Unstable(1n);
       const plain = new PlainTail();

@@ -1,7 +1,7 @@
 // Compares the decisions of a joint configuration with naive counting in each half.
 
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { JointConfig } from "../../../../src/raft/core/quorum/joint.js";
 import { type AckedIndex, MajorityConfig } from "../../../../src/raft/core/quorum/majority.js";
@@ -21,8 +21,8 @@ function joint(incoming: readonly NodeId[], outgoing: readonly NodeId[] = []): J
 }
 
 describe("a joint configuration", () => {
-  test("commits the lower index of its halves, with group commit only if both use it", () => {
-    fc.assert(
+  test("commits the lower index of its halves, with group commit only if both use it", async () => {
+    await fc.assert(
       fc.property(half, half, acks, fc.boolean(), (incoming, outgoing, acked, useGroupCommit) => {
         const halves = [incoming, outgoing].map((ids) =>
           naiveCommittedIndex(
@@ -47,8 +47,8 @@ describe("a joint configuration", () => {
     );
   });
 
-  test("wins a vote when both halves do, and loses when either does", () => {
-    fc.assert(
+  test("wins a vote when both halves do, and loses when either does", async () => {
+    await fc.assert(
       fc.property(half, half, votes, (incoming, outgoing, given) => {
         const results = [incoming, outgoing].map((ids) =>
           naiveVoteResult(ids.map((voter) => given.get(voter))),

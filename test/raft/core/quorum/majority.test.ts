@@ -1,7 +1,7 @@
 // Compares majority decisions with naive counting, at sizes that cover each sorting strategy.
 
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
   type AckedIndex,
@@ -40,8 +40,8 @@ function pair<T>(id: NodeId, values: readonly T[], at: number): [NodeId, T][] {
 }
 
 describe("the index that a majority has acknowledged", () => {
-  test("matches naive counting, with and without group commit", () => {
-    fc.assert(
+  test("matches naive counting, with and without group commit", async () => {
+    await fc.assert(
       fc.property(voters<AckedIndex | undefined>(ack), fc.boolean(), (acks, useGroupCommit) => {
         const config = new MajorityConfig(acks.keys());
         const result = config.committedIndex(useGroupCommit, (id) => acks.get(id));
@@ -53,8 +53,8 @@ describe("the index that a majority has acknowledged", () => {
 });
 
 describe("the result of a vote", () => {
-  test("is won or lost exactly when no missing vote can change it", () => {
-    fc.assert(
+  test("is won or lost exactly when no missing vote can change it", async () => {
+    await fc.assert(
       fc.property(voters(fc.option(fc.boolean(), { nil: undefined })), (votes) => {
         const config = new MajorityConfig(votes.keys());
         assert.equal(
@@ -68,8 +68,8 @@ describe("the result of a vote", () => {
 });
 
 describe("a set of ids", () => {
-  test("holds each id once, in ascending order", () => {
-    fc.assert(
+  test("holds each id once, in ascending order", async () => {
+    await fc.assert(
       fc.property(fc.array(fc.bigInt(0n, 60n)), (ids) => {
         const set = new NodeIdSet(ids);
         const expected = [...new Set(ids)].sort((a, b) => Number(a - b));

@@ -2,7 +2,7 @@
 // count that survives a reset, and growing a wrapped ring.
 
 import assert from "node:assert/strict";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { ConfigInvalid, InvariantViolation } from "../../../../src/raft/core/errors.js";
 import { Inflights } from "../../../../src/raft/core/tracker/inflights.js";
@@ -179,7 +179,7 @@ describe("a window's buffer", () => {
   });
 });
 
-test("a window matches a plain array under any sequence of calls", () => {
+test("a window matches a plain array under any sequence of calls", async () => {
   type Call =
     | { readonly kind: "add"; readonly step: bigint; readonly bytes: number }
     | { readonly kind: "growLast"; readonly step: bigint; readonly bytes: number }
@@ -206,7 +206,7 @@ test("a window matches a plain array under any sequence of calls", () => {
     },
   );
 
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.nat({ max: 40 }),
       fc.nat({ max: 90 }),

@@ -1,6 +1,6 @@
 // Covers each state transition of a Progress and each rule for stale messages. No sequence of calls may resend matched entries.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { InvariantViolation } from "../../../../src/raft/core/errors.js";
 
@@ -428,8 +428,8 @@ describe("random sequences of calls", () => {
     ),
   );
 
-  test("the matched index never decreases and stays below the next index", () => {
-    fc.assert(
+  test("the matched index never decreases and stays below the next index", async () => {
+    await fc.assert(
       fc.property(fc.array(call, { maxLength: 60 }), (calls) => {
         const progress = new Progress(1n, 4, 100);
         let matched = 0n;

@@ -1,7 +1,7 @@
 // A commit notice is an append that only carries a newer commit index. It is deferred for one turn, and dropped if another append
 // carries that index. Tests the rule alone and with real nodes on in-memory ports.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { newMessage, newNormalEntry } from "../../../../src/raft/core/messages.js";
@@ -208,7 +208,7 @@ const noticeSteps = fc.array(
 );
 
 test("every peer learns every commit index, and at once unless it allows a delay", async () => {
-  const property = fc.asyncProperty(noticeSteps, async (steps) => {
+  const property = fc.property(noticeSteps, async (steps) => {
     const { notices, clock, woken } = noticesOf();
     let [last, commit] = [0n, 0n];
     const peers = [2n, 3n].map((id) => ({ id, log: 0n, acknowledged: 0n, commit: 0n, allowsDelay: false }));

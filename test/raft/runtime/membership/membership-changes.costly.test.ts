@@ -1,7 +1,7 @@
 // Compares membership changes with a model: a plain map of members with their roles and addresses.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import {
   ConfChangeTransition,
@@ -155,7 +155,7 @@ function appliedByCore(change: MembershipChange, before: Membership): Membership
   return isJoint(first) ? membershipOf(core.applyConfChange(leaveJoint()), 9n, known) : first;
 }
 
-test("an invalid or unsafe change is refused, and any other matches the model", () => {
+test("an invalid or unsafe change is refused, and any other matches the model", async () => {
   const maxLagEntries = 5;
   const lastIndex = 100n;
   const facts = fc.record({
@@ -164,7 +164,7 @@ test("an invalid or unsafe change is refused, and any other matches the model", 
     force: fc.boolean(),
     invalidAddress: fc.constantFrom("unused", "unused", "a", "e"),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(anyChange, facts, ({ members, change }, { active, matched, force, invalidAddress }) => {
       const membership = membershipFrom(members);
       const expected = after(change, members);
@@ -268,7 +268,7 @@ test("a change has at most 64 steps", () => {
 
 test("members learn of every change, and removed nodes are notified and refused", async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(anyMembers, { minLength: 3, maxLength: 3 }), async (targets) => {
+    fc.property(fc.array(anyMembers, { minLength: 3, maxLength: 3 }), async (targets) => {
       const group = await Group.led([1n, 2n, 3n]);
       const removed = new Set<NodeId>();
       const watch = ({ id, node }: Station) =>

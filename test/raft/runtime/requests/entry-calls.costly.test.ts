@@ -1,7 +1,7 @@
 // Compares the calls that wait for a log entry with a plain list. Also covers calls queued for the node's next turn, which does
 // not come while its disk hangs.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { EntryId } from "../../../../src/raft/core/log/raft-log.js";
 import { newNormalEntry } from "../../../../src/raft/core/messages.js";
@@ -29,7 +29,7 @@ const steps = fc.array(
   { maxLength: 50 },
 );
 
-test("each caller is notified once, of the outcome of its own entry", () => {
+test("each caller is notified once, of the outcome of its own entry", async () => {
   const property = fc.property(steps, (given) => {
     const calls = new EntryCalls<Caller>({ wake: () => {} }, "the command");
     const outcomes: string[] = [];
@@ -90,7 +90,7 @@ test("each caller is notified once, of the outcome of its own entry", () => {
       expect(calls.count).toBe(callers.length);
     }
   });
-  fc.assert(property, propertyRuns(200));
+  await fc.assert(property, propertyRuns(200));
 });
 
 test("the queue retains at most twice as many calls as are still waiting", async () => {

@@ -1,7 +1,7 @@
 // Tests sleeping groups from a user's view while messages are delayed, duplicated or lost, and processes crash and restart.
 
 import { clone } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { MessageSchema } from "../../../../src/gen/eraftpb_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
@@ -141,7 +141,7 @@ const anyPause = fc.constantFrom(0, TICK_MS / 2, 2 * TICK_MS, ELECTION_MS, 2 * E
 
 test("after any faults, a group serves calls, has one leader and sleeps when idle", async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(fc.tuple(anyStep, anyPause), { minLength: 8, maxLength: 16 }),
       anyPause,
       async (steps, awakeMs) => {

@@ -1,7 +1,7 @@
 // Tests a node's events as async iterables, with real nodes on in-memory ports.
 
 import { getEventListeners } from "node:events";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { BufferedEvents } from "../../../../src/raft/runtime/status/event-stream.js";
 import { kept } from "../../../support/garbage.js";
@@ -49,45 +49,41 @@ test("aborting ends a stream without an error, at any time", async () => {
 test("any sequence of reads yields the newest events in order and counts drops", async () => {
   const step = fc.constantFrom("push", "push", "push", "push", "read", "read", "read", "end");
   const capacities = fc.integer({ min: 1, max: 3 });
-  const property = fc.asyncProperty(
-    fc.array(step, { maxLength: 30 }),
-    capacities,
-    async (given, capacity) => {
-      let closed = 0;
-      const stream = new BufferedEvents<number>({ capacity }, () => {
-        closed += 1;
-      });
-      const reads: Promise<number | undefined>[] = [];
-      const expected: (number | undefined)[] = [];
-      const buffer: number[] = [];
-      /** The indexes of the reads that are waiting for an event. */
-      let readers: number[] = [];
-      let [count, dropped, isOver] = [0, 0, false];
-      for (const action of given) {
-        if (action === "read") {
-          reads.push(stream.next().then(({ value }) => value));
-          if (buffer.length === 0 && !isOver) readers.push(expected.length);
-          expected.push(buffer.shift());
-        } else if (action === "end") {
-          stream.end();
-          [readers, isOver] = [[], true];
-        } else {
-          count += 1;
-          stream.push(count);
-          const reader = readers.shift();
-          if (reader !== undefined) expected[reader] = count;
-          else if (!isOver) buffer.push(count);
-          if (buffer.length > capacity) {
-            buffer.shift();
-            dropped += 1;
-          }
+  const property = fc.property(fc.array(step, { maxLength: 30 }), capacities, async (given, capacity) => {
+    let closed = 0;
+    const stream = new BufferedEvents<number>({ capacity }, () => {
+      closed += 1;
+    });
+    const reads: Promise<number | undefined>[] = [];
+    const expected: (number | undefined)[] = [];
+    const buffer: number[] = [];
+    /** The indexes of the reads that are waiting for an event. */
+    let readers: number[] = [];
+    let [count, dropped, isOver] = [0, 0, false];
+    for (const action of given) {
+      if (action === "read") {
+        reads.push(stream.next().then(({ value }) => value));
+        if (buffer.length === 0 && !isOver) readers.push(expected.length);
+        expected.push(buffer.shift());
+      } else if (action === "end") {
+        stream.end();
+        [readers, isOver] = [[], true];
+      } else {
+        count += 1;
+        stream.push(count);
+        const reader = readers.shift();
+        if (reader !== undefined) expected[reader] = count;
+        else if (!isOver) buffer.push(count);
+        if (buffer.length > capacity) {
+          buffer.shift();
+          dropped += 1;
         }
       }
-      stream.end();
-      expect(await Promise.all(reads)).toEqual(expected);
-      expect([stream.dropped, closed]).toEqual([dropped, 1]);
-    },
-  );
+    }
+    stream.end();
+    expect(await Promise.all(reads)).toEqual(expected);
+    expect([stream.dropped, closed]).toEqual([dropped, 1]);
+  });
   await fc.assert(property, propertyRuns(200));
 });
 

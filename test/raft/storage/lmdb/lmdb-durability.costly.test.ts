@@ -11,7 +11,7 @@ import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { buildShim, NO_SHIM, readJournal, shimEnvironment } from "../power-cut.js";
 
 /** Before raising this, read lmdb's changes and run `npm run test:faults` and `npm run test:crash`. */
-const PINNED_VERSION = "3.5.9";
+const PINNED_VERSION = "3.5.12";
 
 const OPTIONS_MODULE = new URL("../../../../dist/raft/storage/lmdb/environment-options.js", import.meta.url)
   .href;

@@ -1,7 +1,7 @@
 // Records whose lengths are near page boundaries read back unchanged, for every key range.
 
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { open } from "lmdb";
 import { expect, test } from "vitest";
 import { newNormalEntry } from "../../../../src/raft/core/messages.js";
@@ -61,7 +61,7 @@ function described(key: Buffer, value: Buffer): string {
 test("every key range returns all its records, whatever their lengths", async () => {
   const records = fc.uniqueArray(stored, { selector: ({ number }) => number, maxLength: 200 });
   await fc.assert(
-    fc.asyncProperty(records, async (written) => {
+    fc.property(records, async (written) => {
       const path = join(temporaryFolder(), "any.mdb");
       const root = open<Buffer, Buffer>({ ...environmentOptions(path), pageSize: PAGE_BYTES, noSync: true });
       root.transactionSync(() => {

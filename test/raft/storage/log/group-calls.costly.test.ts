@@ -3,7 +3,7 @@
 
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { GroupLog } from "../../../../src/raft/storage/group-log.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
@@ -44,7 +44,7 @@ async function inspect(dir: string, group: bigint) {
 }
 
 test("concurrent changes have the same result as sequential ones", async () => {
-  const run = fc.asyncProperty(fc.integer({ min: 0 }), async (seed) => {
+  const run = fc.property(fc.integer({ min: 0 }), async (seed) => {
     const random = generator(seed);
     const dir = temporaryFolder();
     const call = (writer: RandomWriter): Promise<void> => {

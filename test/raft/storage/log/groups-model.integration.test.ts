@@ -3,7 +3,7 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { MembershipRecord } from "../../../../src/gen/records/raft_pb.js";
 import type { GroupLog } from "../../../../src/raft/storage/group-log.js";
@@ -143,13 +143,10 @@ class Folder {
 
 test("each group matches its model, whatever happens to the others", async () => {
   // Each run is too slow for shrinking.
-  const run = fc.asyncProperty(
-    fc.array(step, { minLength: 15, maxLength: 25, size: "max" }),
-    async (steps) => {
-      const folder = await Folder.begin();
-      for (const next of steps) await folder.run(next);
-      await folder.end();
-    },
-  );
+  const run = fc.property(fc.array(step, { minLength: 15, maxLength: 25, size: "max" }), async (steps) => {
+    const folder = await Folder.begin();
+    for (const next of steps) await folder.run(next);
+    await folder.end();
+  });
   await fc.assert(run, { ...propertyRuns(3), endOnFailure: true });
 });

@@ -1,7 +1,7 @@
 // Compares the log view and its batches with a plain list of entries, over random appends, conflicts, snapshots, compactions,
 // batch completions and evictions. The view must match the model after every step, and the disk after every batch.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { Entry } from "../../../../src/gen/eraftpb_pb.js";
 import { StorageError } from "../../../../src/raft/core/errors.js";
@@ -306,8 +306,8 @@ function requireSame(found: readonly (Entry | undefined)[], expected: readonly E
 }
 
 describe.each([0, 200, 100_000])("with %d bytes of cache", (cacheBytes) => {
-  test("the view and the disk match the model for any order of events", () => {
-    fc.assert(
+  test("the view and the disk match the model for any order of events", async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60, size: "max" }), (steps) => {
         const harness = new Harness(cacheBytes);
         for (const next of steps) {

@@ -2,7 +2,7 @@
 // so it can produce any order of events.
 
 import { fromBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { HardStateSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { newHardState } from "../../../../src/raft/core/messages.js";
@@ -152,7 +152,7 @@ test("entries reported as durable are on disk, and the last hard state survives"
     maxLength: 16,
     size: "max",
   });
-  const run = fc.asyncProperty(steps, async (chosen) => {
+  const run = fc.property(steps, async (chosen) => {
     const disk = new Disk();
     /** Terms by index, as last appended and as stored on disk. */
     const [appended, stored] = [new Map<number, bigint>(), new Map<number, bigint>()];

@@ -1,7 +1,7 @@
 // Compares the shared log's live entries with a simple model: a list of entries per group, and a set of keys as the database. For
 // any order of writes, restarts and damaged groups, a walk must delete all dead keys and no live ones.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { EntryPositions } from "../../../../src/raft/storage/log/entry-positions.js";
 import {
@@ -160,8 +160,8 @@ function nameOf({ sequence, groupId, index }: GroupEntryKey): string {
   return groupEntryKey(sequence, groupId, index).toString("latin1");
 }
 
-test("deletes all dead keys and no live ones", () => {
-  fc.assert(
+test("deletes all dead keys and no live ones", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 80, size: "max" }), (steps) => {
       const harness = new Harness();
       for (const next of steps) harness.run(next);

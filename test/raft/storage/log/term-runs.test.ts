@@ -1,6 +1,6 @@
 // Compares a log's terms with a plain list under truncation and compaction, including replacement by entries of a lower term.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { TermRuns } from "../../../../src/raft/storage/log/term-runs.js";
 import { propertyRuns } from "../../../support/property.js";
@@ -9,7 +9,7 @@ const steps = fc.array(fc.tuple(fc.constantFrom("append", "append", "truncate", 
   maxLength: 30,
 });
 
-test("every term, including the last, matches a plain list", () => {
+test("every term, including the last, matches a plain list", async () => {
   const property = fc.property(steps, (generated) => {
     const runs = new TermRuns();
     const terms: bigint[] = [];
@@ -32,5 +32,5 @@ test("every term, including the last, matches a plain list", () => {
       if (kept.length > 0) expect(runs.last).toBe(kept.at(-1));
     }
   });
-  fc.assert(property, propertyRuns(300));
+  await fc.assert(property, propertyRuns(300));
 });

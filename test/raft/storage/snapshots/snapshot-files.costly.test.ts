@@ -530,7 +530,7 @@ async function make(files: SnapshotFiles, index: bigint, body: Uint8Array): Prom
 
 async function readAll(reader: SnapshotReader): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
-  for (let offset = 0; ; ) {
+  for (let offset = 0; ;) {
     const chunk = await reader.read(offset, CHUNK);
     if (chunk.length === 0) break;
     chunks.push(chunk);

@@ -3,7 +3,7 @@
 
 import { readdirSync } from "node:fs";
 import { create, fromBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { SnapshotMetadataSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
@@ -148,13 +148,10 @@ async function make(files: SnapshotFiles, index: number): Promise<Known> {
 }
 
 test("keeps exactly the newest snapshot and those with open readers", async () => {
-  const run = fc.asyncProperty(
-    fc.array(step, { minLength: 30, maxLength: 40, size: "max" }),
-    async (steps) => {
-      const harness = await Harness.begin();
-      for (const next of steps) await harness.run(next);
-      await harness.end();
-    },
-  );
+  const run = fc.property(fc.array(step, { minLength: 30, maxLength: 40, size: "max" }), async (steps) => {
+    const harness = await Harness.begin();
+    for (const next of steps) await harness.run(next);
+    await harness.end();
+  });
   await fc.assert(run, { ...propertyRuns(6), endOnFailure: true });
 });

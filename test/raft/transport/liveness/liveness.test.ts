@@ -1,6 +1,6 @@
 // Tests when a peer process counts as lost, and when watchers are notified.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import { LivenessNotifier } from "../../../../src/raft/transport/liveness/liveness-notifier.js";
@@ -221,7 +221,7 @@ describe("notifications to a thousand groups", () => {
       becomes: fc.option(fc.boolean(), { nil: undefined }),
       passesMs: fc.constantFrom(0, 1, 20, 500),
     });
-    const property = fc.asyncProperty(fc.array(step, { maxLength: 20, size: "max" }), async (steps) => {
+    const property = fc.property(fc.array(step, { maxLength: 20, size: "max" }), async (steps) => {
       const clock = new ShortClock();
       const watchers = new LivenessNotifier(clock);
       const all: { believes: boolean; hasMissedLoss: boolean; hasLeft: boolean; cancel: Cancel }[] = [];
@@ -349,7 +349,7 @@ describe("random events with two peers", () => {
   }
 
   it("peers are alive while both directions work, and are probed on every tick", async () => {
-    const property = fc.asyncProperty(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
+    const property = fc.property(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
       const clock = new ManualClock();
       const histories = new Map<NodeId, Observation[]>();
       const inFlight = new Set<NodeId>();

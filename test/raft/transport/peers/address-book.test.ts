@@ -1,13 +1,13 @@
 // Tests which address is used when groups disagree about a node.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { AddressBook } from "../../../../src/raft/transport/peers/address-book.js";
 import { propertyRuns } from "../../../support/property.js";
 
 const none = new Map<bigint, string>();
 
-test("matches a plain list for any sequence of memberships and learned addresses", () => {
+test("matches a plain list for any sequence of memberships and learned addresses", async () => {
   const ids = [2n, 3n, 4n, 5n];
   // Most steps concern one node, so that groups often agree on it and often disagree.
   const id = fc.constantFrom(2n, 2n, 2n, ...ids);
@@ -58,5 +58,5 @@ test("matches a plain list for any sequence of memberships and learned addresses
       expect([...book.members].sort()).toEqual(ids.filter((id) => isNamed(id)));
     }
   });
-  fc.assert(property, propertyRuns(60));
+  await fc.assert(property, propertyRuns(60));
 });

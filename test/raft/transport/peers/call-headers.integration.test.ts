@@ -1,6 +1,6 @@
 // The headers of calls to peers are always current, and are the same object until they change.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { clusterHeader, IDENTITY_HEADER, identityHeaders } from "../../../../src/raft/transport/headers.js";
 import { CallHeaders } from "../../../../src/raft/transport/peers/call-headers.js";
@@ -10,12 +10,12 @@ import { introduce, startTestNode } from "../support/pair.js";
 
 const identity = { id: 7n, clusterId: "c", incarnation: "i", advertisedAddress: "h:1" };
 
-test("every call carries the current authorization and identity", () => {
+test("every call carries the current authorization and identity", async () => {
   const shown = fc.record({
     authorization: fc.constantFrom(undefined, "Bearer a", "Bearer b"),
     stores: fc.constantFrom("x", "y"),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(shown, { minLength: 1, maxLength: 10 }), fc.boolean(), (steps, hasStores) => {
       let now = steps[0];
       const { now: headers } = new CallHeaders(
@@ -50,7 +50,7 @@ test("every call carries the current authorization and identity", () => {
   );
 });
 
-test("any cluster ID fits in a header, and valid ones are not escaped", () => {
+test("any cluster ID fits in a header, and valid ones are not escaped", async () => {
   const name = fc.string({ unit: "grapheme", minLength: 1, maxLength: 20 });
   const property = fc.property(
     fc.oneof(name, fc.constantFrom(" a", "a ", "a\tb", "a\nb", "\u0080")),
@@ -60,7 +60,7 @@ test("any cluster ID fits in a header, and valid ones are not escaped", () => {
       if (header !== id) expect(decodeURIComponent(header)).toBe(id);
     },
   );
-  fc.assert(property, propertyRuns(300));
+  await fc.assert(property, propertyRuns(300));
   for (const id of ["prod", "my cluster", "größe", "50%"]) expect(clusterHeader(id)).toBe(id);
 });
 

@@ -1,7 +1,7 @@
 // Tests the log for an unreachable peer. Each kind of failure is logged at once, then periodically with a suppressed count, and
 // so is the recovery. A flapping peer logs no more than that.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { FailureLog } from "../../../../src/raft/transport/peers/failure-log.js";
 import { type FailureClass, TransportError } from "../../../../src/rpc/transport-errors.js";
@@ -15,7 +15,7 @@ const step = fc.oneof(
   { weight: 2, arbitrary: fc.constantFrom(400, 1_000) },
 );
 
-test("every failure is counted, and either logged or included in a suppressed count", () => {
+test("every failure is counted, and either logged or included in a suppressed count", async () => {
   const property = fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
     const clock = new ManualClock();
     const logger = new RecordingLogger();
@@ -51,7 +51,7 @@ test("every failure is counted, and either logged or included in a suppressed co
     );
     expect([lines, log.counts()]).toEqual([expected, counts]);
   });
-  fc.assert(property, propertyRuns(150));
+  await fc.assert(property, propertyRuns(150));
 });
 
 test("a log line includes the peer, its address and the error", () => {

@@ -1,6 +1,6 @@
 // Tests how groups that send to one peer take turns and share the queue's capacity.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { Message } from "../../../../src/gen/eraftpb_pb.js";
 import {
@@ -126,7 +126,7 @@ describe("group queues under random operations", () => {
     maxQueuedMessages: fc.constantFrom(4, 1e9),
   });
 
-  it("match plain lists and drain completely", () => {
+  it("match plain lists and drain completely", async () => {
     const property = fc.property(limits, fc.array(step, { maxLength: 50, size: "max" }), (limit, steps) => {
       const queues = new GroupQueues(limit);
       const plain = new PlainQueues(limit);
@@ -178,6 +178,6 @@ describe("group queues under random operations", () => {
       while (plain.all.length > 0) expect(takeBoth(1_000, 256 * KiB)).toBeGreaterThan(0);
       expect([queues.messages, queues.bytes]).toEqual([0, 0]);
     });
-    fc.assert(property, propertyRuns(50));
+    await fc.assert(property, propertyRuns(50));
   });
 });

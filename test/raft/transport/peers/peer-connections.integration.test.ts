@@ -100,7 +100,7 @@ test("without streams, a group's appends are sent one at a time, whatever their 
     if (indexes.length > 0) inFlight -= 1;
     stream.respond({ ":status": 200, "content-type": "application/proto" }, { endStream: true });
   };
-  server.on("stream", (stream, { "content-type": type }) => {
+  server.on("stream", (stream: ServerHttp2Stream, { "content-type": type }) => {
     stream.on("error", () => undefined);
     // The last requests are still in flight when the test ends.
     take(stream, type === "application/proto").catch(() => stream.destroy());

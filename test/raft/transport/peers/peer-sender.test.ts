@@ -3,7 +3,7 @@
 
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type Message, MessageSchema, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import {
@@ -206,7 +206,7 @@ describe("messages", () => {
       { weight: 2, arbitrary: fc.record({ confirms: fc.nat(5) }) },
       fc.record({ waitMs: fc.constantFrom(0, 1, 5) }),
     );
-    const property = fc.asyncProperty(fc.array(step, { maxLength: 40, size: "max" }), async (steps) => {
+    const property = fc.property(fc.array(step, { maxLength: 40, size: "max" }), async (steps) => {
       const { clock, sender, send, settle, inFlight, seen } = open({
         maxEnvelopesInFlight: 4,
         maxQueuedAppendBytes: 8_000,

@@ -1,7 +1,7 @@
 // A message that brings in a new member opens its group. Each group is opened once at a time, and concurrent opens are limited.
 
 import { Code } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { newMessage } from "../../../../src/raft/core/messages.js";
@@ -29,7 +29,7 @@ test("only messages that bring in a new member open a group", () => {
 
 test("concurrent opens are deduplicated per group and limited in number", async () => {
   const step = fc.record({ id: fc.bigInt(1n, 80n), ends: fc.boolean() });
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.array(step, { minLength: 100, maxLength: 300, size: "max" }),
     async (steps) => {
       const opening = new Map<bigint, () => void>();

@@ -246,6 +246,12 @@ describe("running and queued snapshots", () => {
     return { ...opened, opening };
   }
 
+  it("a limit that is a fraction is accepted", async () => {
+    const { send, reported } = await open(holding(0), { maxSnapshotSends: 1.5 });
+    send(snapshotTo(2n, BYTES));
+    await reported("7 to 2: delivered");
+  });
+
   it("cancelling a peer fails its snapshots and opens no more files for them", async () => {
     const { sender, failures, files, opening, reports, reported } = await waiting();
     sender.cancel(2n, RESTARTED);

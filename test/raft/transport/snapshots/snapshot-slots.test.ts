@@ -3,7 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { type InstallSnapshotRequest, InstallSnapshotRequestSchema } from "../../../../src/gen/service_pb.js";
 import { transportLimits } from "../../../../src/raft/transport/limits.js";
@@ -109,7 +109,7 @@ function send({ parts, size }: Sending, from = 0, to: number = SIZES[size]): voi
 }
 
 it("small and large snapshots have separate slots, freed however a transfer ends", async () => {
-  const property = fc.asyncProperty(fc.array(step, { maxLength: 25, size: "max" }), async (steps) => {
+  const property = fc.property(fc.array(step, { maxLength: 25, size: "max" }), async (steps) => {
     const { clock, snapshots, counted, begin, left } = setUp();
     let present: Sending[] = [];
     let delivered = 0;

@@ -154,7 +154,7 @@ describe("a snapshot transfer", () => {
     const sent = () => one.transport.metrics().peers[0]?.installSnapshot.bytes ?? 0;
     await expect.poll(sent, { interval: 1 }).toBeGreaterThan(0);
     let beats = 0;
-    for (let before = 0; before < sent(); ) {
+    for (let before = 0; before < sent();) {
       before = sent();
       for (let more = 0; more < 20; more += 1) {
         beats += 1;

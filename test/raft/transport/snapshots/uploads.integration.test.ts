@@ -30,7 +30,7 @@ interface Uploads {
 
 async function open(): Promise<Uploads> {
   const streams: ServerHttp2Stream[] = [];
-  const server = createServer().on("stream", (stream, headers) => {
+  const server = createServer().on("stream", (stream: ServerHttp2Stream, headers) => {
     streams.push(stream);
     stream.on("error", () => undefined);
     uploads.onStream(stream, headers);

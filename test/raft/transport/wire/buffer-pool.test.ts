@@ -1,11 +1,11 @@
 // A reused envelope buffer is always large enough, and is never handed out while in use.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { BufferPool } from "../../../../src/raft/transport/wire/buffer-pool.js";
 import { propertyRuns } from "../../../support/property.js";
 
-test("never hands out a buffer that is still in use", () => {
+test("never hands out a buffer that is still in use", async () => {
   const bytes = fc.constantFrom(0, 10, 65_535, 65_536, 65_537, 150_000);
   const step = fc.record({ bytes, releases: fc.option(fc.nat(), { nil: undefined }) });
   const property = fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
@@ -20,7 +20,7 @@ test("never hands out a buffer that is still in use", () => {
       for (const released of taken.splice(releases % taken.length, 1)) pool.release(released);
     }
   });
-  fc.assert(property, propertyRuns(20));
+  await fc.assert(property, propertyRuns(20));
   const pool = new BufferPool();
   const first = pool.take(100_000);
   pool.release(first);

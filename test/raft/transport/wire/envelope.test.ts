@@ -2,7 +2,7 @@
 // reach the core, and arbitrary bytes.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import {
   ConfStateSchema,
@@ -89,8 +89,8 @@ const anyMessage: fc.Arbitrary<Message> = fc
   .map((fields) => create(MessageSchema, fields));
 
 describe("encoding", () => {
-  it("matches protobuf-es and stays within the size bound", () => {
-    fc.assert(
+  it("matches protobuf-es and stays within the size bound", async () => {
+    await fc.assert(
       fc.property(fc.array(anyMessage, { minLength: 1, maxLength: 3 }), (messages) => {
         const encoded = encodeMessages(messages);
         expect(encoded).toHaveLength(messages.length);
@@ -104,12 +104,12 @@ describe("encoding", () => {
     );
   });
 
-  it("writes messages of several groups as protobuf-es does", () => {
+  it("writes messages of several groups as protobuf-es does", async () => {
     const part = fc.record({
       id: fc.bigInt({ min: 1n, max: 2n ** 64n - 1n }),
       messages: fc.array(anyMessage, { minLength: 1, maxLength: 3 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(anyMessage, { maxLength: 5 }), fc.array(part, { maxLength: 4 }), (own, others) => {
         const encode = (messages: readonly Message[]) =>
           messages.map((message) => toBinary(MessageSchema, message));
@@ -481,7 +481,7 @@ describe("decoding", () => {
     expect(toBinary(MessageSchema, message)).toEqual(encoded({}));
   });
 
-  it("throws only EnvelopeError, for any bytes", () => {
+  it("throws only EnvelopeError, for any bytes", async () => {
     const mutated = fc
       .tuple(anyMessage, fc.nat(), fc.integer({ min: 0, max: 255 }), fc.nat())
       .map(([message, at, value, cut]) => {
@@ -489,7 +489,7 @@ describe("decoding", () => {
         if (intact.length > 0) intact[at % intact.length] = value;
         return intact.subarray(0, intact.length - (cut % 3));
       });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.uint8Array({ maxLength: 200 }), mutated), (given) => {
         try {
           decodeMessage(given, { self: 2n });

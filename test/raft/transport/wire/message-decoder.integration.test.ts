@@ -4,7 +4,7 @@ import { execFileSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { buildSync } from "esbuild";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { EntrySchema, type Message, MessageSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { ARENA_CHUNK_BYTES } from "../../../../src/raft/core/messages.js";
@@ -66,19 +66,19 @@ function expectSameReading(encoded: Uint8Array): void {
   expect(decoded.entries.every(Object.isFrozen)).toBe(true);
 }
 
-it("decodes any message like protobuf-es", () => {
-  fc.assert(
+it("decodes any message like protobuf-es", async () => {
+  await fc.assert(
     fc.property(message, (any) => expectSameReading(toBinary(MessageSchema, any))),
     propertyRuns(500),
   );
 });
 
-it("decodes damaged messages like protobuf-es", () => {
+it("decodes damaged messages like protobuf-es", async () => {
   const damage = fc.array(fc.tuple(fc.nat(), fc.nat(255), fc.constantFrom("change", "insert", "cut")), {
     minLength: 1,
     maxLength: 4,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(message, damage, (any, steps) => {
       let encoded = [...toBinary(MessageSchema, any).subarray(0, 400)];
       for (const [where, byte, how] of steps) {

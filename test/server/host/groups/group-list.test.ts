@@ -2,7 +2,7 @@
 // end.
 
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { GroupReportSchema, GroupState } from "../../../../src/gen/service_pb.js";
 import {
@@ -78,7 +78,7 @@ const views = fc.uniqueArray(view, { selector: ({ id }) => id, maxLength: 20 }).
     ),
 );
 
-test("paging returns every group, or every unhealthy group, exactly once", () => {
+test("paging returns every group, or every unhealthy group, exactly once", async () => {
   const property = fc.property(
     views,
     fc.integer({ min: 0, max: 5 }),
@@ -122,7 +122,7 @@ test("paging returns every group, or every unhealthy group, exactly once", () =>
       );
     },
   );
-  fc.assert(property, propertyRuns(200));
+  await fc.assert(property, propertyRuns(200));
 });
 
 test("a page has at most 1,000 groups, regardless of the limit", () => {
@@ -147,7 +147,7 @@ test("a page has at most 1,000 groups, regardless of the limit", () => {
   }
 });
 
-test("countGroups counts each group by state and by every other property", () => {
+test("countGroups counts each group by state and by every other property", async () => {
   const property = fc.property(views, (groups) => {
     const counts: Record<string, number> = {
       ...STATES,
@@ -168,5 +168,5 @@ test("countGroups counts each group by state and by every other property", () =>
     }
     expect(countGroups(groups)).toEqual(counts);
   });
-  fc.assert(property, propertyRuns(100));
+  await fc.assert(property, propertyRuns(100));
 });

@@ -4,7 +4,7 @@
 import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate } from "node:timers/promises";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { NodeMetrics } from "../../../../src/raft/runtime/metrics.js";
@@ -415,7 +415,7 @@ test("a host's counters never decrease when groups fail or are removed", async (
   };
   // The id of a removed group is never reused.
   const ids = [1, 2];
-  const property = fc.asyncProperty(lives, async (given) => {
+  const property = fc.property(lives, async (given) => {
     for (const { kind, place } of given) {
       const id = ids[place] ?? 0;
       if (kind === "fail") {

@@ -1,6 +1,6 @@
 // Balancing leaders across processes. All processes prefer the same leader, and none is given a group before it is ready.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { GroupQueue } from "../../../../src/raft/shared/group-queue.js";
@@ -161,7 +161,7 @@ describe("a process that leads all groups", () => {
 test("a round transfers every eligible group and counts the rest as waiting", async () => {
   const group = fc.record({ id: fc.bigInt({ min: 0n, max: 50n }), obstacle: fc.constantFrom(...OBSTACLES) });
   const groupsOf = fc.uniqueArray(group, { selector: ({ id }) => id, maxLength: 30 });
-  const property = fc.asyncProperty(groupsOf, fc.subarray([2n, 3n]), async (given, lost) => {
+  const property = fc.property(groupsOf, fc.subarray([2n, 3n]), async (given, lost) => {
     const clock = new ManualClock();
     const liveness = new TestLiveness();
     for (const id of lost) liveness.lose(id);

@@ -3,7 +3,7 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { newConfState } from "../../../../src/raft/core/messages.js";
 import { type Membership, membershipOf } from "../../../../src/raft/runtime/membership/membership.js";
@@ -65,7 +65,7 @@ test("a repeated request is verified like the first one", async () => {
   const [, ownFolder = ""] = /1=([0-9a-f]{16})/.exec(first.identityHeader()) ?? [];
   await first.close();
   keepFiles();
-  const property = fc.asyncProperty(steps, async (given) => {
+  const property = fc.property(steps, async (given) => {
     term = 1n;
     const [one, other] = await Promise.all([open(), open()]);
     let index = 1n;
@@ -116,7 +116,7 @@ test("a process's members are those of its groups, plus known ones until all are
   known.verifyPeer(2n, `1;2=${FOLDERS[0]}.1`);
   await known.close();
   keepFiles();
-  const property = fc.asyncProperty(groupSteps, fc.nat({ max: 12 }), async (given, opened) => {
+  const property = fc.property(groupSteps, fc.nat({ max: 12 }), async (given, opened) => {
     const identities = await HostIdentities.open(options);
     const groups = new Map<bigint, readonly bigint[]>();
     for (const [at, { group, voters }] of given.entries()) {
@@ -181,7 +181,7 @@ test("only a stale copy of a folder counts as data loss, whichever groups are op
   const clock = new ManualClock();
   const blank = temporaryFolder();
   const copied = temporaryFolder();
-  const property = fc.asyncProperty(lifeSteps, fc.nat({ max: 29 }), async (given, copiedAt) => {
+  const property = fc.property(lifeSteps, fc.nat({ max: 29 }), async (given, copiedAt) => {
     const [one, two] = await Promise.all([startProcess(1n, blank, clock), startProcess(2n, blank, clock)]);
     let copy = { header: one.identities.identityHeader(), terms: new Map<bigint, bigint>() };
     for (const [at, { kind, process, group }] of given.entries()) {
@@ -271,7 +271,7 @@ test("an intact folder is accepted, and a lost or stale one is detected by its p
     });
   const begin = (id: bigint, membership = members(0n, [])) =>
     new TestMember(id, membership, (own) => open(own)).start();
-  const property = fc.asyncProperty(clusterSteps, async (given) => {
+  const property = fc.property(clusterSteps, async (given) => {
     let newest = members(1n, [1n, 2n, 3n]);
     const cluster = await Promise.all(newest.voters.map((id) => begin(id, newest)));
     for (const { kind, ...chosen } of given) {

@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { serialize } from "node:v8";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { operationMessage, type TxnStep } from "../../../../src/client/store/kv.js";
 import { TxnRequestSchema as EtcdTxnSchema, type RequestOpSchema } from "../../../../src/gen/etcd/rpc_pb.js";
@@ -130,7 +130,7 @@ test("adversarial commands stay within a memory limit, and have the same results
       request: { case: "requestRange", value: { key: bytes("large/"), rangeEnd: bytes("large/~") } },
     }),
   );
-  const random = fc.sample(fc.oneof({ weight: 3, arbitrary: etcd }, native), runs);
+  const random = await fc.sample(fc.oneof({ weight: 3, arbitrary: etcd }, native), runs);
   writeFileSync(file, serialize([encodeAllowFormat(NEWEST_COMMAND_FORMAT), ...KEYS, ...readers, ...random]));
 
   const costs: Cost[] = [];

@@ -1,7 +1,7 @@
 // How etcd's RangeRequest filters, sorts and limits the matching keys.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import {
   type RangeRequest,
@@ -71,12 +71,15 @@ function expectAsPlainList(
   expect(rangeOf(entries, whole)).toEqual(create(RangeResponseSchema, plain));
 }
 
-test("a range returns the same keys, count and more flag as a plain list", () => {
-  fc.assert(fc.property(fc.array(entry, { maxLength: 5 }), request, expectAsPlainList), propertyRuns(200));
+test("a range returns the same keys, count and more flag as a plain list", async () => {
+  await fc.assert(
+    fc.property(fc.array(entry, { maxLength: 5 }), request, expectAsPlainList),
+    propertyRuns(200),
+  );
 });
 
-test.each([1, 2])("a range too large to sort in one step is sorted with sortOrder %i", (sortOrder) => {
-  const records = fc.sample(entry, { seed: 1, numRuns: 5_000 });
+test.each([1, 2])("a range too large to sort in one step is sorted with sortOrder %i", async (sortOrder) => {
+  const records = await fc.sample(entry, { seed: 1, numRuns: 5_000 });
   expectAsPlainList(records, { sortTarget: 4, sortOrder, limit: 3n });
 });
 
@@ -119,7 +122,7 @@ test.each<[string, Partial<RangeRequest>, number, number]>([
   }
 });
 
-test("keys that are sorted by value in several passes are the same as in one pass", () => {
+test("keys that are sorted by value in several passes are the same as in one pass", async () => {
   const held = fc.integer({ min: 1, max: 6 });
   const property = fc.property(fc.array(entry), request, held, fc.nat(40), (all, fields, bytes, maxBytes) => {
     const { records, state } = memoryStore();
@@ -131,7 +134,7 @@ test("keys that are sorted by value in several passes are the same as in one pas
     };
     expect(read(bytes)).toEqual(read(Number.POSITIVE_INFINITY));
   });
-  fc.assert(property, propertyRuns(200));
+  await fc.assert(property, propertyRuns(200));
 });
 
 test("descending order is by bytes, and lease ids are signed as in etcd", () => {

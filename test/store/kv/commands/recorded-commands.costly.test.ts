@@ -7,7 +7,7 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import { gunzipSync, gzipSync } from "node:zlib";
 import { fromBinary, toBinary, toJson } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { KvCommandSchema, KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { encodeAllowFormat } from "../../../../src/store/kv/commands/kv-command.js";
@@ -47,9 +47,10 @@ function newStore() {
   return { apply, digest };
 }
 
-function record(name: string): void {
+async function record(name: string): Promise<void> {
   const script = fc.array(randomCommand, { minLength: COMMANDS, maxLength: COMMANDS, size: "max" });
-  const recordings = fc.sample(script, { seed: 1, numRuns: STORES }).map((random, at): Recording => {
+  const scripts = await fc.sample(script, { seed: 1, numRuns: STORES });
+  const recordings = scripts.map((random, at): Recording => {
     const { apply, digest } = newStore();
     // Every other store stays on the first format, as if older members were still present.
     const formats = at % 2 === 0 ? [encodeAllowFormat(NEWEST_COMMAND_FORMAT)] : [];
@@ -61,7 +62,7 @@ function record(name: string): void {
 }
 
 const recordTo = process.env["RECORD_COMMANDS"];
-if (recordTo !== undefined) record(recordTo);
+if (recordTo !== undefined) await record(recordTo);
 
 test.each(readdirSync(fileURLToPath(FOLDER)).filter((name) => !isDesktopFile(name)))(
   "recorded commands give the same results and state: %s",

@@ -5,7 +5,7 @@ import { copyFileSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { DeleteRangeRequestSchema, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
@@ -173,7 +173,7 @@ test("a store recovers to the same state after a crash between any two transacti
   };
   const commands = fc.array(randomCommand, { minLength: 10, maxLength: 60, size: "max" });
   let last = Promise.resolve();
-  const property = fc.asyncProperty(commands, fc.nat(5), (random, chosen) => {
+  const property = fc.property(commands, fc.nat(5), (random, chosen) => {
     last = crashAfterSome(random, chosen);
     return last;
   });

@@ -3,7 +3,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { TxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import {
@@ -263,7 +263,7 @@ test("ranges, counts and events match a plain model at every retained revision",
     }
   };
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 30, size: "max" }), fc.tuple(keyIndex, keyIndex), run),
+    fc.property(fc.array(step, { maxLength: 30, size: "max" }), fc.tuple(keyIndex, keyIndex), run),
     { ...propertyRuns(25), examples: EXAMPLES.map((steps): [Step[], [number, number]] => [steps, [0, 1]]) },
   );
 });

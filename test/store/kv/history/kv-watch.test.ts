@@ -2,7 +2,7 @@
 
 import { getEventListeners } from "node:events";
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
 import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import {
@@ -574,7 +574,7 @@ test("a watch matches a plain list from any past or future revision", async () =
     await following;
   };
   await fc.assert(
-    fc.asyncProperty(fc.nat(4), fc.nat(9), fc.array(step, { maxLength: 10 }), run),
+    fc.property(fc.nat(4), fc.nat(9), fc.array(step, { maxLength: 10 }), run),
     propertyRuns(100),
   );
 });

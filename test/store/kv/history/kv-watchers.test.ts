@@ -1,7 +1,7 @@
 // A change notifies exactly the watchers of its key, after any sequence of additions and removals.
 
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { KeyRangeSchema } from "../../../../src/gen/service_pb.js";
 import { KvWatchers } from "../../../../src/store/kv/history/kv-watchers.js";
@@ -29,8 +29,8 @@ const step = fc.oneof(
   { weight: 1, arbitrary: fc.constant({ do: "notify all" } as const) },
 );
 
-test("notifies exactly the watchers of changed keys, with the first matching revision", () => {
-  fc.assert(
+test("notifies exactly the watchers of changed keys, with the first matching revision", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: "max" }), (steps) => {
       const watchers = new KvWatchers();
       let waiting: { readonly id: number; readonly includes: (key: string) => boolean; leave(): void }[] = [];
@@ -82,8 +82,8 @@ test("an interval in etcd's notation for a prefix is recognised as that prefix",
   expect(["fo", "foo", "fp", "f"].filter((name) => span.includes(name))).toEqual(["fo", "foo"]);
 });
 
-test("a key belongs to a span if its bytes lie between start and end", () => {
-  fc.assert(
+test("a key belongs to a span if its bytes lie between start and end", async () => {
+  await fc.assert(
     fc.property(range, key, (from, name) => {
       const span = keySpan(from);
       const bytes = Buffer.from(name);

@@ -1,7 +1,7 @@
 // Lease expiry on a manual clock: a lease never expires before its promised time, and does expire despite leader changes.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { KvLeaseSchema } from "../../../../src/gen/records/store_pb.js";
 import { ServiceError } from "../../../../src/raft/routing/errors.js";
@@ -431,7 +431,7 @@ const RENEWAL_DURING_CHECKPOINT = [
 
 test("a lease lives for its TTL from the request of every acknowledged renewal", async () => {
   await fc.assert(
-    fc.asyncProperty(steps, async (schedule) => {
+    fc.property(steps, async (schedule) => {
       const world = new World();
       let promisedUntilMs = 0;
       const check = () => {

@@ -2,7 +2,7 @@
 // a snapshot restore.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvLeaseSchema } from "../../../../src/gen/records/store_pb.js";
@@ -204,14 +204,14 @@ test("from format 6 on, one lease holds more than 10,000 keys", () => {
   ]);
 });
 
-test("the keys of a lease behave as a set in byte order", () => {
+test("the keys of a lease behave as a set in byte order", async () => {
   const keyOf = (n: number): string => `${["a", "\uffee", "\u{1f600}"][n % 3]}${n}`;
   const bound = fc.nat(1_200).map((n) => Buffer.from(keyOf(n)));
   const run = fc.tuple(fc.boolean(), fc.nat(600), fc.nat(600));
   const intervals = fc.array(
     fc.tuple(fc.oneof(fc.constant(Buffer.of()), bound), fc.option(bound, { nil: undefined })),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(run), intervals, (runs, bounds) => {
       const [keys, model] = [new LeaseKeys(), new Set<string>()];
       for (const [adds, from, count] of runs) {

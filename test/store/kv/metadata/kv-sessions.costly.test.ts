@@ -2,7 +2,7 @@
 // restarts and snapshots. Sessions are bounded, and writes of an evicted session are rejected.
 
 import { create, fromBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { KvSessionSchema, KvStoreStateSchema, SessionProblem } from "../../../../src/gen/records/store_pb.js";
 import {
@@ -206,9 +206,9 @@ describe("session limits", () => {
     expect(new Set(kinds())).toEqual(new Set(["expired"]));
   });
 
-  test("keeps exactly the results that the client has not finished", () => {
+  test("keeps exactly the results that the client has not finished", async () => {
     const step = fc.record({ skipped: fc.nat(5), open: fc.nat(12) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
         const sessions = new KvSessions();
         let [sequence, finishedBelow] = [0n, 0n];
@@ -363,7 +363,7 @@ test("each write takes effect once under any mix of retries and restarts", async
     sequence: fc.integer({ min: 1, max: 6 }),
   });
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(fc.oneof(attempt, fc.constant("restart" as const)), { maxLength: 40 }),
       async (steps) => {
         let { machine, dir } = await openMachine();

@@ -1,7 +1,7 @@
 // Compares ranges with a sorted map, for flushed and unflushed keys at any revision, and checks the comparisons of transactions.
 
 import { create } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import {
   Compare_Relation,
@@ -81,7 +81,7 @@ test("a range matches a sorted map at every revision, whole or in pages", async 
     { weight: 2, arbitrary: fc.constantFrom({ do: "flush" } as const, { do: "beginFlush" } as const) },
   );
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(step, { maxLength: 40 }),
       fc.array(range, { minLength: 1, maxLength: 4 }),
       fc.integer({ min: 1, max: 3 }),
@@ -110,7 +110,7 @@ test("a range matches a sorted map at every revision, whole or in pages", async 
           const found = past.map((_, revision) => listed(machine, { span, revision: BigInt(revision) }));
           expect(found).toEqual(past.map((then) => expected(then, chosen)));
           const pages: string[] = [];
-          for (let rest = span, more = true; more; ) {
+          for (let rest = span, more = true; more;) {
             const page = machine.range({ ...ALL, span: rest, limit });
             pages.push(...page.entries.map((entry) => `${entry.key}=${Buffer.from(entry.value).toString()}`));
             const last = page.entries.at(-1)?.key ?? "";

@@ -2,7 +2,7 @@
 // necessary.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { operationMessage, type TxnStep } from "../../../../src/client/store/kv.js";
 import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
@@ -59,14 +59,14 @@ const EVENT_BYTES =
 const bytesOf = ({ entry, previous }: WatchEvent) =>
   EVENT_BYTES + (entry?.value.length ?? 0) + (previous?.value.length ?? 0);
 
-test("a watch response is split into parts that fit, each safe to resume from", () => {
+test("a watch response is split into parts that fit, each safe to resume from", async () => {
   const sizes = [0, 1_000, 500_000, MIB, 2 * MIB, 3 * MIB];
   const values = fc.record({
     value: fc.constantFrom(...sizes),
     previous: fc.constantFrom(undefined, undefined, ...sizes),
     isNextRevision: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(values, { minLength: 1, maxLength: 12 }), (all) => {
       let last = HIGH - 20n;
       const events = all.map(({ value, previous, isNextRevision }) => {
@@ -128,7 +128,7 @@ test("a page has as many entries as fit, and at least one", () => {
   ).toEqual([0, 1, 1, 1, 2, 2, 1]);
 });
 
-test("a transaction is admitted only if its response will fit", () => {
+test("a transaction is admitted only if its response will fit", async () => {
   const key = fc.constantFrom("a1", "a2", "a3", "b1", "b2", "c");
   const range = fc
     .constantFrom("a", "b", "")
@@ -145,7 +145,7 @@ test("a transaction is admitted only if its response will fit", () => {
         .map((deletion) => ({ case: "deleteRange" as const, value: deletion })),
     )
     .map((chosen) => create(TxnOperationSchema, { operation: chosen }));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(operation, { minLength: 1, maxLength: 8 }), fc.boolean(), (operations, isMet) => {
       const compare = [{ key: "a1", target: { case: "exists" as const, value: isMet } }];
       const txn = create(TxnRequestSchema, { compare, [isMet ? "success" : "failure"]: operations });

@@ -33,7 +33,7 @@ test("lists every key exactly once, level by level and page by page", async () =
   const { signal } = new AbortController();
   const walk = async (prefix: string): Promise<string[]> => {
     const found: string[] = [];
-    for (let start: string | undefined = prefix; start !== undefined; ) {
+    for (let start: string | undefined = prefix; start !== undefined;) {
       const from = page.calls.length;
       const { rows, next }: Awaited<ReturnType<typeof listLevel>> = await listLevel(prefix, start, signal);
       expect(rows.length).toBe(next === undefined ? rows.length : 100);

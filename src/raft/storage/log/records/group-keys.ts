@@ -51,8 +51,7 @@ export interface GroupEntryKey {
 }
 
 export type GroupKey =
-  | { readonly kind: "record"; readonly groupId: GroupId; readonly name: string }
-  | GroupEntryKey;
+  { readonly kind: "record"; readonly groupId: GroupId; readonly name: string } | GroupEntryKey;
 
 /** Parses a key of the database. Returns undefined if it has no known format. */
 export function readGroupKey(bytes: Buffer): GroupKey | undefined {

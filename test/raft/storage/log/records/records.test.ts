@@ -1,6 +1,6 @@
 // Keys and records round-trip, and malformed ones are rejected.
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { newHardState, newNormalEntry } from "../../../../../src/raft/core/messages.js";
 import {
@@ -36,7 +36,7 @@ function shifted(record: Buffer): Buffer {
   return Buffer.concat([Buffer.alloc(5), record]).subarray(5);
 }
 
-test("an entry round-trips with its hard state, even with an unknown type", () => {
+test("an entry round-trips with its hard state, even with an unknown type", async () => {
   const fields = fc.record({
     index: u64,
     term: u64,
@@ -57,7 +57,7 @@ test("an entry round-trips with its hard state, even with an unknown type", () =
     expect([entryRecordIndex(record), entryRecordTerm(record)]).toEqual([entry.index, entry.term]);
     expect(entryRecordHardState(record)).toEqual(hardState);
   });
-  fc.assert(property, propertyRuns(100));
+  await fc.assert(property, propertyRuns(100));
 });
 
 test("a record is valid only under its own key and group", () => {
