@@ -12,7 +12,7 @@ const VERSION = "v3.7.0";
 export async function benchmarkEtcdRaft(note: (text: string) => void): Promise<number | undefined> {
   const cwd = await mkdtemp(join(tmpdir(), "raft-node-etcd-"));
   try {
-    await writeFile(join(cwd, "go.mod"), "module bench\n\ngo 1.24\n");
+    await writeFile(join(cwd, "go.mod"), "module bench\n\ngo 1.27\n");
     await go(cwd, "get", "-t", `${MODULE}/rafttest@${VERSION}`);
     const stdout = await go(
       cwd,

@@ -55,7 +55,7 @@ function build(): string | undefined {
   });
   if (error !== undefined) {
     console.error(
-      "cargo cannot be started: install Rust 1.70 or later, with access to its registry for the first build",
+      "cargo cannot be started: install Rust 1.100 or later, with access to its registry for the first build",
     );
     return undefined;
   }
