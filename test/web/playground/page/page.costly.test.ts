@@ -49,7 +49,7 @@ async function openPlayground(story = LED): Promise<PlaygroundPage> {
   const page = await openPage(() => {});
   vi.stubGlobal("ResizeObserver", Observer);
   vi.stubGlobal("matchMedia", () => ({ matches: true }));
-  Object.assign(window, { isSecureContext: true });
+  Object.defineProperty(window, "isSecureContext", { value: true });
   vi.stubGlobal("STORIES", STORIES);
   const playground = new Playground();
   playground.open(readStory(story, "s"), undefined);
