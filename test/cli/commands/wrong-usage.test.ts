@@ -22,7 +22,7 @@ const MISTAKES: Readonly<Record<string, RegExp>> = {
   "get k --colour": /unknown option '--colour'/,
   "get k l": /too many arguments/,
   "put k": /either as an argument or with --file/,
-  "put k two words": /too many arguments/,
+  "put k two words": /too many arguments(?!.*words)/,
   "put k v --if-absent --if-mod-revision 7": CONFLICT,
   delete: /specify what to delete/,
   "delete --prefix": /specify the prefix,/,
