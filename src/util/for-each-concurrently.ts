@@ -1,6 +1,6 @@
 // Runs a task for each item, with a limit on the tasks in flight.
 
-import PQueue from "p-queue";
+import { TaskQueue } from "./task-queue.js";
 
 /** After a failure no new task starts, and the error is thrown once the others have ended. */
 export async function forEachConcurrently<T>(
@@ -8,7 +8,7 @@ export async function forEachConcurrently<T>(
   limit: number,
   task: (item: T) => Promise<void>,
 ): Promise<void> {
-  const queue = new PQueue({ concurrency: limit });
+  const queue = new TaskQueue(limit);
   const errors: unknown[] = [];
   const run = async (item: T): Promise<void> => {
     if (errors.length === 0) await task(item).catch((error: unknown) => errors.push(error));

@@ -1,7 +1,6 @@
 // A watch that resumes on another node after a failure, from the last revision received. Every event is delivered once, in order.
 
 import { type CallOptions, createClient } from "@connectrpc/connect";
-import PQueue from "p-queue";
 import {
   KvService,
   type WatchEvent,
@@ -17,6 +16,7 @@ import { type Backoff, backoffMs } from "../../util/backoff.js";
 import type { Cancel } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { systemClock } from "../../util/system-clock.js";
+import { TaskQueue } from "../../util/task-queue.js";
 import { type AttemptFailure, failureOf, PlacementError } from "../error.js";
 import type { BalancerProbes } from "../failover.js";
 import { DISPLACED, OTHER_HISTORY } from "../known-cluster.js";
@@ -69,7 +69,7 @@ export interface WatchContext {
 
 /** Limits a client's watches that wait for their first response, because a failed node can leave thousands to reconnect at once. */
 export class OpeningWatches {
-  readonly queue = new PQueue({ concurrency: 64 });
+  readonly queue = new TaskQueue(64);
   /** The `performance.now()` time at which a watch last got its first response. */
   respondedMs = Number.NEGATIVE_INFINITY;
 }

@@ -3,7 +3,7 @@
 import { brotliDecompressSync, gunzipSync } from "node:zlib";
 import type { Compression } from "@connectrpc/connect/protocol";
 import { compressionBrotli, compressionGzip } from "@connectrpc/connect-node";
-import PQueue from "p-queue";
+import { TaskQueue } from "../../util/task-queue.js";
 
 export const DEFAULT_COMPRESSIONS: Compression[] = [compressionGzip, compressionBrotli];
 
@@ -15,7 +15,7 @@ const SYNC = new Map([
 ]);
 
 /** The size of a result is not known in advance, so it cannot be reserved. Instead, the process produces one at a time. */
-const large = new PQueue({ concurrency: 1 });
+const large = new TaskQueue(1);
 
 /**
  * @param isWanted is asked when the turn of a large message has come. If it returns false, the result is empty

@@ -1,10 +1,10 @@
 // Limits the tasks in flight per caller and queues the rest, so that one busy caller does not delay the others.
 
-import PQueue from "p-queue";
+import { TaskQueue } from "../../util/task-queue.js";
 
 export class CallerLimit {
   /** A caller has a queue only while it has tasks. */
-  readonly #queues = new Map<string, PQueue>();
+  readonly #queues = new Map<string, TaskQueue>();
 
   /**
    * @param maxInFlight the maximum number of tasks in flight per caller
@@ -23,8 +23,8 @@ export class CallerLimit {
     return queue.add(work);
   }
 
-  #createQueue(name: string): PQueue {
-    const queue = new PQueue({ concurrency: this.maxInFlight });
+  #createQueue(name: string): TaskQueue {
+    const queue = new TaskQueue(this.maxInFlight);
     queue.addEventListener("idle", () => this.#queues.delete(name));
     this.#queues.set(name, queue);
     return queue;

@@ -1,8 +1,8 @@
 // Saves a state in memory when its node stops, so that the next start applies no command again.
 
-import PQueue from "p-queue";
 import type { Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
+import { TaskQueue } from "../../../util/task-queue.js";
 import type { NodeContext } from "../node-context.js";
 import type { Snapshotting } from "./snapshotting.js";
 
@@ -12,7 +12,7 @@ const MAX_CONCURRENT_SAVES = 16;
 const CANCEL_MS = 1_000;
 
 /** The groups of a process share a clock. */
-const queues = new WeakMap<Clock, PQueue>();
+const queues = new WeakMap<Clock, TaskQueue>();
 
 export interface FinalSnapshotContext extends Pick<NodeContext, "clock" | "logger"> {
   readonly isQuarantined: boolean;
@@ -30,7 +30,7 @@ export async function saveFinalSnapshot(context: FinalSnapshotContext, timeoutMs
     if (context.stateFailure !== undefined) throw context.stateFailure;
     if (clock.nowMs() >= untilMs) throw new Error(`the snapshot was not complete within ${timeoutMs} ms`);
   };
-  const queue = queues.get(clock) ?? new PQueue({ concurrency: MAX_CONCURRENT_SAVES });
+  const queue = queues.get(clock) ?? new TaskQueue(MAX_CONCURRENT_SAVES);
   queues.set(clock, queue);
   const saving = queue.add(() => snapshotting.takeFinal(requireWanted));
   try {

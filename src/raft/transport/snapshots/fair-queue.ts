@@ -1,17 +1,17 @@
 // Runs tasks for many peers with limited concurrency. Peers take turns, however many tasks are queued for one of them.
 
-import PQueue from "p-queue";
+import { TaskQueue } from "../../../util/task-queue.js";
 import type { NodeId } from "../../core/types.js";
 
 export class FairQueue {
-  readonly #queue: PQueue;
+  readonly #queue: TaskQueue;
   /** The round of the task that started last. */
   #round = 0;
   /** The round of each peer's last task. A round has at most one task per peer. */
   readonly #lastRounds = new Map<NodeId, number>();
 
   constructor(concurrency: number) {
-    this.#queue = new PQueue({ concurrency });
+    this.#queue = new TaskQueue(concurrency);
   }
 
   /** @param run never rejects */

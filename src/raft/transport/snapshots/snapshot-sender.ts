@@ -81,8 +81,7 @@ export class SnapshotSender {
 
   constructor(options: SnapshotSenderOptions) {
     this.#options = options;
-    // The limit may be a fraction, such as half of the cores, but p-queue takes only integers.
-    const concurrency = Math.ceil(options.limits.maxSnapshotSends);
+    const { maxSnapshotSends: concurrency } = options.limits;
     this.#small = new FairQueue(concurrency);
     this.#large = new FairQueue(concurrency);
     this.#rateLimiter = new RateLimiter(options.clock, options.limits.maxSnapshotBytesPerSecond);
