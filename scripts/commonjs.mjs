@@ -17,7 +17,8 @@ const MODULE_ONLY = /^p-queue$/;
  */
 const HEAD = `"use strict";
 const moduleUrl = new URL("folder/module.js", require("node:url").pathToFileURL(__filename)).href;
-const AnyError = { [Symbol.hasInstance]: (value) => value instanceof Error || require("node:util").types.isNativeError(value) };`;
+const isErrorOfAnyRealm = require("node:util").types.isNativeError;
+const AnyError = { [Symbol.hasInstance]: (value) => value instanceof Error || isErrorOfAnyRealm(value) };`;
 
 /** @param {string} root the project root, with dist/ built */
 export async function writeCommonJs(root) {
