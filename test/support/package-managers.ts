@@ -39,6 +39,8 @@ export function packageManager(name: keyof typeof PACKAGES, project: string): (.
     YARN_HTTPS_CA_FILE_PATH: cafile ?? undefined,
     YARN_GLOBAL_FOLDER: join(home, "store"),
     YARN_ENABLE_TELEMETRY: "false",
+    // Yarn refuses a version in its first day, so the result would depend on when the lock file was updated.
+    YARN_NPM_MINIMAL_AGE_GATE: "0",
   };
   const program = join(home, "node_modules", ".bin", name);
   return (...words) =>
