@@ -89,10 +89,14 @@ export async function checkLastRelease() {
     const [release, upgraded, earlier] = ["release", "upgraded", "earlier"].map((name) =>
       join(scratch, name),
     );
-    const prepare = async () =>
-      (await extract(LAST_RELEASE, upgraded)) &&
-      (await build(LAST_RELEASE, release)) &&
-      build(EARLIER_RELEASE, earlier);
+    const prepare = async () => {
+      const work = [
+        extract(LAST_RELEASE, upgraded),
+        build(LAST_RELEASE, release),
+        build(EARLIER_RELEASE, earlier),
+      ];
+      return (await Promise.all(work)).every(Boolean);
+    };
     if (!(await step("build it", prepare))) return false;
     installCurrentPackage(upgraded);
     applyUpgradeSteps(upgraded);
@@ -172,8 +176,10 @@ export const ensureBuilt = async () => ({ built: false, message: "dist/ is up to
   writeFileSync(join(release, "scripts/ensure-built.mjs"), alreadyBuilt);
   // Without its paths, `raft-node` resolves through the `exports` of package.json.
   const { compilerOptions } = readJson(release, "tsconfig.json");
+  // The ambient types must fit the dependencies, which are those of this checkout.
+  const { types } = readJson(root, "tsconfig.json").compilerOptions;
   writeJson(release, "tsconfig.json", {
-    compilerOptions: { ...compilerOptions, paths: { lmdb: compilerOptions.paths.lmdb } },
+    compilerOptions: { ...compilerOptions, types, paths: { lmdb: compilerOptions.paths.lmdb } },
     include: ["examples"],
   });
 }
