@@ -36,7 +36,7 @@ const TEST_STEPS = {
   },
   rpc: {
     script: "test:cluster",
-    paths: ["test/rpc/", "test/client/", "test/protocol/"],
+    paths: ["test/rpc/", "test/client/cluster/", "test/protocol/"],
     prepare: () => withOldestConnect(CHECKOUT, scratch),
   },
   cluster: { script: "test:cluster" },
