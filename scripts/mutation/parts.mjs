@@ -14,7 +14,7 @@ export const PARTS = [
     tests: ["test/raft/core", "test/raft/scenarios"],
     // Starts processes, and does not test the core.
     notRun: ["test/raft/core/datadriven.integration.test.ts"],
-    env: { STORM_SEEDS: "5", PROPERTY_RUNS: "200" },
+    env: { STORM_SEEDS: "8", PROPERTY_RUNS: "200" },
   },
   {
     sources: "src/raft/runtime",
