@@ -114,14 +114,17 @@ export function writeOf(entries: readonly Entry[], commit?: number, term = 1): L
   return { snapshot: undefined, entries, hardState, mustSync: true };
 }
 
-/** Every entry that the log serves, as "index/term". */
-export function contents(log: DurableLog): string[] {
-  const { storage } = log;
-  const entries = storage.entries(storage.firstIndex(), storage.lastIndex() + 1n, Number.POSITIVE_INFINITY, {
+/** Every entry that the log serves. */
+export function entriesIn({ storage }: DurableLog): readonly Entry[] {
+  return storage.entries(storage.firstIndex(), storage.lastIndex() + 1n, Number.POSITIVE_INFINITY, {
     canAsync: false,
     purpose: "other",
   });
-  return entries.map((entry) => `${entry.index}/${entry.term}`);
+}
+
+/** Every entry that the log serves, as "index/term". */
+export function contents(log: DurableLog): string[] {
+  return entriesIn(log).map((entry) => `${entry.index}/${entry.term}`);
 }
 
 export function numbered(first: number, last: number, term: number): string[] {

@@ -5,8 +5,10 @@ import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
+export type Release = "0.13.0" | "0.14.0";
+
 /** Returns a copy of a folder that this version wrote, or the last version with this machine format. */
-export function releasedFolder(release: 1 | 2 | 3 | 4 | 5 | "0.13.0", name: string): string {
+export function releasedFolder(release: 1 | 2 | 3 | 4 | 5 | Release, name: string): string {
   const root = temporaryFolder();
   const file = typeof release === "number" ? `typed-format-${release}` : `version-${release}`;
   const archive = readFileSync(new URL(`${file}.json.gz`, import.meta.url));

@@ -1,8 +1,8 @@
-// Opens the folders and backups that version 0.13.0 wrote for every kind of machine. Each node saved its backup, took one more
-// write, and was then copied while it ran, as if it had been killed.
+// Opens the folders and backups that releases wrote for every kind of machine. Each node saved its backup, and took one more
+// write. It was then killed, or in 0.13.0, copied while it ran.
 //
 // Each typed machine and group has three deposits for "ada": 1 with the key "first", 2 without a key, and after the backup 4 with
-// the key "last". The database also has `OLD_ROWS`.
+// the key "last". The database also has `OLD_ROWS` in 0.13.0, and `SOUND_ROWS` in 0.14.0.
 
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
@@ -21,7 +21,7 @@ import { startStore } from "../../store/cluster.js";
 import { clientOf } from "../../support/client.js";
 import { ANY_PORT, quickOptions, startHost, startNode, startWords } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { releasedFolder } from "./released-folders.js";
+import { type Release, releasedFolder } from "./released-folders.js";
 
 const { members: _, callBudget, tickIntervalMs, ...QUIET } = quickOptions([ANY_PORT]);
 const GROUP = { callBudget, tickIntervalMs };
@@ -75,6 +75,14 @@ const OLD_ROWS = {
   },
 };
 
+const SOUND_ROWS = {
+  tasks: { listed: OLD_ROWS.tasks.listed },
+  cars: { listed: OLD_ROWS.cars.listed },
+  keys: { one: { hash: "hash" } },
+  users: { one: OLD_ROWS.users.one },
+  workers: { valid: OLD_ROWS.workers.valid },
+};
+
 const untyped = table<string, unknown>();
 const tableName = z.enum(["tasks", "cars", "keys", "users", "workers"]);
 
@@ -115,22 +123,35 @@ interface Place {
   readonly clusterId: string;
 }
 
-async function folderOf(name: string): Promise<Place> {
-  return { dataDir: releasedFolder("0.13.0", name), clusterId: "typed" };
+async function folderOf(release: Release, name: string): Promise<Place> {
+  return { dataDir: releasedFolder(release, name), clusterId: "typed" };
 }
 
-async function restored(name: string): Promise<Place> {
+async function restored(release: Release, name: string): Promise<Place> {
   const place = { dataDir: join(temporaryFolder(), "node"), clusterId: "restored" };
   const restore = name === "groups" ? restoreClusterBackup : restoreBackup;
   const members = [{ id: 1, address: "127.0.0.1:7001" }];
-  await restore(releasedFolder("0.13.0", `${name}.backup`), { ...place, id: 1, members, restoredBefore: 0 });
+  await restore(releasedFolder(release, `${name}.backup`), { ...place, id: 1, members, restoredBefore: 0 });
   return place;
 }
 
-describe.each([
+function openDatabase(place: Place) {
+  return startNode(ANY_PORT, { ...place, ...QUIET, ...GROUP, machine: database });
+}
+
+const SOURCES = [
   { source: "folder", open: folderOf, hasLastWrite: true },
   { source: "backup", open: restored, hasLastWrite: false },
-])("a $source of 0.13.0", ({ open, hasLastWrite }) => {
+];
+
+const RELEASES = [
+  { release: "0.13.0", rows: OLD_ROWS },
+  { release: "0.14.0", rows: SOUND_ROWS },
+] as const;
+
+const CASES = RELEASES.flatMap((release) => SOURCES.map((source) => ({ ...release, ...source })));
+
+describe.each(CASES)("a $source of $release", ({ release, rows, open, hasLastWrite }) => {
   async function expectDeposits({
     commands,
     queries,
@@ -143,28 +164,50 @@ describe.each([
     expect(await queries.balance("ada")).toBe(15);
   }
 
-  async function openDatabase() {
-    return startNode(ANY_PORT, { ...(await open("database")), ...QUIET, ...GROUP, machine: database });
-  }
-
   test("keeps the state and the idempotency keys of a machine in memory", async () => {
-    const options = { ...(await open("memory")), ...QUIET, ...GROUP, machine: memory };
+    const options = { ...(await open(release, "memory")), ...QUIET, ...GROUP, machine: memory };
     await expectDeposits(await startNode(ANY_PORT, options));
   });
 
   test("keeps the rows and the idempotency keys of a durable machine", async () => {
-    const options = { ...(await open("durable")), ...QUIET, ...GROUP, machine: durable };
+    const options = { ...(await open(release, "durable")), ...QUIET, ...GROUP, machine: durable };
     await expectDeposits(await startNode(ANY_PORT, options));
   });
 
   test("keeps the idempotency keys of a database, and all of its rows", async () => {
-    const replica = await openDatabase();
+    const replica = await openDatabase(await open(release, "database"));
     await expectDeposits(replica);
-    for (const name of tableName.options) expect(await replica.queries.rows(name)).toEqual(OLD_ROWS[name]);
+    for (const name of tableName.options) expect(await replica.queries.rows(name)).toEqual(rows[name]);
   });
 
-  test("has rows that can be edited, corrected and deleted, although a new one like them is refused", async () => {
-    const { commands, queries } = await openDatabase();
+  test("keeps the rows and the idempotency keys of many groups", async () => {
+    const options = { ...(await open(release, "groups")), ...QUIET, machine: database, group: () => GROUP };
+    const host = await startHost(ANY_PORT, options);
+    for (const id of [1, 2]) {
+      await expect.poll(() => host.group(id) !== undefined).toBe(true);
+      await expectDeposits(host.group(id) ?? expect.fail());
+    }
+  });
+
+  test("keeps the state of a user's own state machine", async () => {
+    const replica = await startWords(ANY_PORT, { ...(await open(release, "own")), ...QUIET, ...GROUP });
+    expect(await replica.read(({ text }) => text)).toBe(hasLastWrite ? "saved, logged" : "saved");
+  });
+
+  test("keeps the keys and the leases of the store", async () => {
+    const { address } = await startStore({ ...(await open(release, "store")), members: undefined });
+    const { entries } = await clientOf([address]).range({ prefix: "" });
+    expect(entries.map(({ key, text, leaseId }) => [key, text, leaseId !== undefined])).toEqual([
+      ["a", hasLastWrite ? "two" : "one", false],
+      ["leased", "for a day", true],
+    ]);
+  });
+});
+
+test.each(SOURCES)(
+  "a $source of 0.13.0 has rows that can be edited, corrected and deleted, although a new one like them is refused",
+  async ({ open }) => {
+    const { commands, queries } = await openDatabase(await open("0.13.0", "database"));
     const rows = tableName.options.flatMap((name) =>
       Object.entries(OLD_ROWS[name]).map(([key, row]) => ({ name, key, row })),
     );
@@ -181,31 +224,8 @@ describe.each([
         { dueAt: 2, constructor: key, hash: key, email: key, epoch: 9n, ttlMs: 86_400_000 },
       ]);
     expect(await queries.indexed()).toEqual([5, 2, 2, 2]);
-    const reopened = await openDatabase();
+    const reopened = await openDatabase(await open("0.13.0", "database"));
     for (const { name, key } of rows) expect(await reopened.commands.remove([name, key])).toBe(true);
     expect(await reopened.queries.indexed()).toEqual([0, 0, 0, 0]);
-  });
-
-  test("keeps the rows and the idempotency keys of many groups", async () => {
-    const options = { ...(await open("groups")), ...QUIET, machine: database, group: () => GROUP };
-    const host = await startHost(ANY_PORT, options);
-    for (const id of [1, 2]) {
-      await expect.poll(() => host.group(id) !== undefined).toBe(true);
-      await expectDeposits(host.group(id) ?? expect.fail());
-    }
-  });
-
-  test("keeps the state of a user's own state machine", async () => {
-    const replica = await startWords(ANY_PORT, { ...(await open("own")), ...QUIET, ...GROUP });
-    expect(await replica.read(({ text }) => text)).toBe(hasLastWrite ? "saved, logged" : "saved");
-  });
-
-  test("keeps the keys and the leases of the store", async () => {
-    const { address } = await startStore({ ...(await open("store")), members: undefined });
-    const { entries } = await clientOf([address]).range({ prefix: "" });
-    expect(entries.map(({ key, text, leaseId }) => [key, text, leaseId !== undefined])).toEqual([
-      ["a", hasLastWrite ? "two" : "one", false],
-      ["leased", "for a day", true],
-    ]);
-  });
-});
+  },
+);
