@@ -23,9 +23,9 @@ import { REPORT_FLAGS } from "./test-report.mjs";
 import { applyUpgradeSteps } from "./upgrade-steps.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "219efb200ced9445bb6235de0257d2a5dff66895";
-/** An earlier release, whose cluster upgrades only by a stop of all nodes. */
-const EARLIER_RELEASE = "4e814b30ef88ae415f93efac02886e26ef58b3b4";
+const LAST_RELEASE = "5c2e1f2574b8048b8ec44e66e63a108264c49920";
+/** An earlier release, whose cluster is upgraded by a stop of all nodes. */
+const EARLIER_RELEASE = "219efb200ced9445bb6235de0257d2a5dff66895";
 
 /** The tests of the last release that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [

@@ -215,11 +215,6 @@ async function payingCluster(isDurable: boolean, firstRelease: Release = "first"
       await retryUntilOk(["leader", "transfer", `${id}`], env);
     }
   };
-  /** The node stays stopped. */
-  const expectRollbackRefused = async (id: number): Promise<void> => {
-    await stop(id);
-    await spawn(id, OLDER_CHECKOUT, firstRelease, "refused").says(/upgrade raft-node on this node/);
-  };
   const statesAfter = (line: string): Promise<{ readonly paid: readonly [string, number][] }[]> =>
     Promise.all(
       [...nodes.values()].map(async (node) => {
@@ -243,17 +238,16 @@ async function payingCluster(isDurable: boolean, firstRelease: Release = "first"
     expect(runs.flatMap(({ stdout }) => stdout.match(/^alarm .*/gm) ?? [])).toEqual([]);
   };
   await Promise.all(members.map(({ id }) => launch(id, OLDER_CHECKOUT)));
-  return { addresses, env, crash, launch, roll, expectRollbackRefused, expectPaidOnce };
+  return { addresses, env, crash, launch, roll, expectPaidOnce };
 }
 
 test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
-  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, refuses a late rollback, and is migrated",
+  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, rolled back and migrated",
   async ({ isDurable }) => {
-    const { roll, expectRollbackRefused, expectPaidOnce } = await payingCluster(isDurable);
+    const { roll, expectPaidOnce } = await payingCluster(isDurable);
     await roll([3], PROJECT_ROOT);
     await roll([3], OLDER_CHECKOUT);
     await roll([3, 2, 1], PROJECT_ROOT);
-    await expectRollbackRefused(1);
     await roll([1, 2, 3], PROJECT_ROOT, "migrated");
     await expectPaidOnce(NEWEST_COMMAND_FORMAT, 2);
   },
