@@ -123,9 +123,18 @@ test.each<[string, KnownCluster, { clusterId?: string }, boolean]>([
   expect(warn).toHaveBeenCalledTimes(stays ? 0 : 1);
 });
 
+test.each([
+  ["clusterID", "clusterId"],
+  ["cluster_id", "clusterId"],
+  ["groupId", "group"],
+  ["group_id", "group"],
+])("a client refuses the option %s, because its calls would ignore %s", (given, meant) => {
+  const options = { endpoints: "127.0.0.1:1", [given]: "7" };
+  expect(() => new PlacementClient(options)).toThrow(`no option ${given}: rename it to ${meant}`);
+  expect(() => clusterTransport(options)).toThrow(`no option ${given}: rename it to ${meant}`);
+});
+
 test.each<[object, string[]]>([
-  [{ clusterID: "shop" }, ["a client has no option clusterID, and ignores it: did you mean clusterId?"]],
-  [{ cluster_id: "shop" }, [expect.stringContaining("did you mean clusterId?")]],
   [{ TOKEN: "secret" }, [expect.stringContaining("did you mean token?")]],
   [{ cluster: "shop", clusterId: "shop" }, []],
   [{ id: 1, dataDir: "data", members: [], logger: {} }, []],

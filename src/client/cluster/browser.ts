@@ -5,7 +5,7 @@ import { createConnectTransport } from "@connectrpc/connect-web";
 import { authorizationHeader } from "../../protocol/bearer.js";
 import type { TypedMachine } from "../../protocol/typed/machine-types.js";
 import { type RemoteDatabase, remoteDatabase } from "../database/remote-database.js";
-import { TRANSPORT_OPTIONS, warnOfMisspeltOptions } from "../misspelt-options.js";
+import { checkSpellingOfOptions, TRANSPORT_OPTIONS } from "../misspelt-options.js";
 import type { ClientDialer } from "../options.js";
 import { explainingFetch } from "./browser-fetch.js";
 import { endStreamsOfCachedPage } from "./browser-page-cache.js";
@@ -41,7 +41,7 @@ export { resumeStream } from "./resume-stream.js";
 
 /** @throws TypeError for an invalid option */
 export function clusterTransport(options: ClusterTransportOptions): ClusterTransport {
-  warnOfMisspeltOptions(options, TRANSPORT_OPTIONS, console.warn);
+  checkSpellingOfOptions(options, TRANSPORT_OPTIONS, console.warn);
   const { endpoints: given, token } = options;
   const endpoints = typeof given === "string" ? given.split(",").map((part) => part.trim()) : given;
   if (

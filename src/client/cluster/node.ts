@@ -4,7 +4,7 @@ import type { TypedMachine } from "../../protocol/typed/machine-types.js";
 import { clientDialer } from "../client-dialer.js";
 import { type RemoteDatabase, remoteDatabase } from "../database/remote-database.js";
 import { parseEndpoints } from "../endpoints.js";
-import { TRANSPORT_OPTIONS, warnOfMisspeltOptions } from "../misspelt-options.js";
+import { checkSpellingOfOptions, TRANSPORT_OPTIONS } from "../misspelt-options.js";
 import { warnOfSwitch } from "../switch-warning.js";
 import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
@@ -15,7 +15,7 @@ import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
  * @throws PlacementConfigInvalid, TlsConfigInvalid or TypeError for an invalid option
  */
 export function clusterTransport(options: ClusterTransportOptions): ClusterTransport {
-  warnOfMisspeltOptions(options, TRANSPORT_OPTIONS);
+  checkSpellingOfOptions(options, TRANSPORT_OPTIONS);
   const endpoints = parseEndpoints(options.endpoints);
   const dialer = clientDialer(options, { unref: true });
   return new FailoverTransport({ endpoints, dialer, isBrowser: false, onSwitch: warnOfSwitch }, options);
