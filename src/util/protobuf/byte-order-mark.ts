@@ -5,17 +5,19 @@ import { configureTextEncoding, getTextEncoding } from "@bufbuild/protobuf/wire"
 
 const BYTE_ORDER_MARK = Uint8Array.of(0xef, 0xbb, 0xbf);
 
-export function dropsByteOrderMarks(encoding: { decodeUtf8(bytes: Uint8Array): string }): boolean {
-  return encoding.decodeUtf8(BYTE_ORDER_MARK) === "";
+/** The part of a copy of protobuf-es that decodes strings. */
+interface Wire {
+  readonly configureTextEncoding: typeof configureTextEncoding;
+  readonly getTextEncoding: typeof getTextEncoding;
 }
 
-/** Corrects the installed version if it has that fault. */
-export function keepByteOrderMarks(): void {
-  const encoding = getTextEncoding();
-  if (!dropsByteOrderMarks(encoding)) return;
+/** Corrects a copy if it has that fault. Default: the copy of this package. */
+export function keepByteOrderMarks(wire: Wire = { configureTextEncoding, getTextEncoding }): void {
+  const encoding = wire.getTextEncoding();
+  if (encoding.decodeUtf8(BYTE_ORDER_MARK) !== "") return;
   const lenient = new TextDecoder("utf-8", { ignoreBOM: true });
   const strict = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
-  configureTextEncoding({
+  wire.configureTextEncoding({
     ...encoding,
     decodeUtf8: (bytes: Uint8Array, isStrict?: boolean) =>
       (isStrict === true ? strict : lenient).decode(bytes),
