@@ -125,6 +125,8 @@ function guardRun({ _zod: internals }: Part): void {
       const result = run.call(internals, payload, context);
       currentRun.hasReturned = true;
       if (!(result instanceof Promise)) return result;
+      // Without `async`, a union would prefer a later option that is synchronous.
+      context.async ??= true;
       return guardedPromise(result, parent?.context === context ? parent : undefined);
     } finally {
       currentRun = parent;
@@ -184,7 +186,9 @@ function watchTransform(definition: Definition, context: Context): () => void {
 }
 
 function mayReturnPromise({ _zod: { def } }: Part): boolean {
-  return def["type"] === "promise" || def["check"] === "custom" || def.transform !== undefined;
+  const isOwnFormat =
+    def["check"] === "string_format" && def["fn"] !== undefined && def["pattern"] === undefined;
+  return def["type"] === "promise" || def["check"] === "custom" || def.transform !== undefined || isOwnFormat;
 }
 
 function isMiniTransform({ _zod: { def, traits } }: Part): boolean {
