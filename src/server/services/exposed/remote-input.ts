@@ -146,7 +146,7 @@ function requireNoUnknownFields(value: unknown): void {
 
 /** Validates the argument of a query or a view as the leader does the input of a command. @throws RaftNodeError `invalidArgument` */
 export async function readArgument(
-  kind: "query" | "view",
+  kind: "command" | "query" | "view",
   name: string,
   query: QuerySchema | undefined,
   input: unknown,

@@ -77,6 +77,7 @@ test.each(Object.entries(KINDS))(
       expose: {
         commands: Object(Object.keys(CASES)),
         queries: each((input) => ({ input })),
+        dropsUnknownFields: true,
         authorize: ({ name, input }) => Object(CASES[name])[2](input),
       },
       logger: { ...SILENT, warn },
@@ -113,6 +114,7 @@ async function echoes(
     expose: Object({
       commands: ["echo"],
       queries: { echo: { input } },
+      dropsUnknownFields: true,
       authorize: (call: { input: object }) => hook(call.input),
     }),
     logger: SILENT,
