@@ -110,6 +110,8 @@ export interface MigrationOptions<Writable, Previous extends { readonly ownState
     old: NoInfer<Previous>["ownState"],
     context: Pick<CommandContext, "now">,
   ) => void;
+  /** The fields or tables of `previous` whose data is given up. The migration fails if it neither keeps nor reads another one. Default: none. */
+  readonly drops?: readonly string[];
 }
 
 /** The limits of the changes that a node retains for its change feed. */

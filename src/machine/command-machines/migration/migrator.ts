@@ -172,6 +172,7 @@ export class Migrator implements CommandFormats {
     let draft: Draft | undefined;
     try {
       draft = await Draft.open(target, this.context);
+      draft.isTrial = true;
       const entry: MigrationEntry = {
         kind: "migration",
         ...position,
@@ -182,6 +183,7 @@ export class Migrator implements CommandFormats {
         if (elapsedMs > MAX_TRIAL_MS) throw new Error("it did not end within an hour");
       });
       if (!isWanted()) throw interrupted();
+      draft.requireNoLoss();
       this.#trial = { entry, draft };
       return entry;
     } catch (error) {

@@ -116,6 +116,7 @@ test("a second migration receives the state of the release before it", async () 
   const machine = defineMachine({
     previous: inCents(),
     initial: { currencies: [""] },
+    drops: ["bank"],
     migrate(state, old) {
       expectTypeOf(old.cents).toEqualTypeOf<ReadonlyMap<string, number>>();
       state.currencies = [old.currency];
@@ -142,6 +143,24 @@ test("after a migration has thrown, the cluster keeps serving and can be rolled 
   );
   await cluster.node(2).commands.deposit(deposit);
   for (const id of [1, 2, 3]) expect(await (await cluster.downgrade(id)).queries.balance("ada")).toBe(10);
+});
+
+test.each([
+  ["Map", first],
+  ["table", durableFromTheStart(1)],
+])("a migration that has not read a %s with data fails, unless it drops it", async (_, previous: Machine) => {
+  for (const drops of [[], ["balances"]]) {
+    const commands = { added: { apply: () => "pong" } };
+    const machine = defineDurableMachine({ previous, tables: {}, migrate() {}, drops, commands });
+    await using cluster = await testCluster({ machine, upgradeFrom: previous, size: 1, logger: SILENT });
+    await Object(cluster.node(1).commands).deposit(deposit);
+    const added = (await cluster.upgrade(1)).commands.added();
+    if (drops.length > 0) expect(await added).toBe("pong");
+    else {
+      await expect(added).rejects.toThrow("migrate has not read balances, whose data would be lost");
+      expect(await Object((await cluster.downgrade(1)).queries).balance("ada")).toBe(5);
+    }
+  }
 });
 
 test("a migration that throws only on a follower stops that node, and names the likely causes", async () => {
@@ -286,6 +305,7 @@ test("entries that were written for the old state do not harm the new one", asyn
 });
 
 const migrate = (): void => {};
+const drops = ["balances"];
 const durable = durableFromTheStart();
 const withFieldAgain = defineMachine({
   previous: first,
@@ -296,11 +316,16 @@ const withFieldAgain = defineMachine({
 });
 
 test.each<[string, Machine, Machine, Machine]>([
-  ["field", first, defineMachine({ previous: first, migrate, initial: {}, commands: {} }), withFieldAgain],
+  [
+    "field",
+    first,
+    defineMachine({ previous: first, migrate, drops, initial: {}, commands: {} }),
+    withFieldAgain,
+  ],
   [
     "table",
     durable,
-    defineDurableMachine({ previous: durable, migrate, tables: { fees: table() }, commands: {} }),
+    defineDurableMachine({ previous: durable, migrate, drops, tables: { fees: table() }, commands: {} }),
     defineDurableMachine({
       previous: durable,
       migrate,
