@@ -82,7 +82,7 @@ export class ForwardQueue {
   #inFlight = 0;
 
   constructor(private readonly clock: Clock) {
-    this.#calls = new Calls(clock, Number.POSITIVE_INFINITY, { count() {} }, MAX_WAITING);
+    this.#calls = new Calls(clock, Number.POSITIVE_INFINITY, { count() {} });
     this.#margin = new DeadlineMargin(clock, SPARE_SHARE);
   }
 

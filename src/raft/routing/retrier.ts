@@ -42,6 +42,11 @@ export class Retrier {
 
   constructor(private readonly options: RetrierOptions) {}
 
+  /** The number of requests that have begun and not ended. */
+  get inFlight(): number {
+    return this.#inFlight;
+  }
+
   get isDraining(): boolean {
     return this.#isDraining;
   }

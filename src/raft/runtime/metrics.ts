@@ -9,7 +9,7 @@ const COUNTERS = {
   proposalsFailed: 0,
   /** Commands that were refused with `inboxFull` or timed out in a backlog, because the node was overloaded. */
   proposalsRefused: 0,
-  /** Calls of `proposeBatch`. proposalsApplied / proposalBatches is the average batch size. */
+  /** Batches of proposals that were passed to the core. proposalsApplied / proposalBatches is the average batch size. */
   proposalBatches: 0,
   messagesReceived: 0,
   messagesSent: 0,

@@ -59,7 +59,7 @@ export function recordCoreInputs(inputs: CoreInput[]): () => void {
   };
 
   const { prototype } = RawNode;
-  const { tick, step, proposeBatch, readIndex, requestSnapshot } = prototype;
+  const { tick, step, proposeWithoutCopy, readIndex, requestSnapshot } = prototype;
   const { campaign, transferLeader, reportUnreachable, ready, onPersistReady } = prototype;
   Object.assign(prototype, {
     tick(this: RawNode) {
@@ -76,8 +76,8 @@ export function recordCoreInputs(inputs: CoreInput[]): () => void {
     step(this: RawNode, message: Message) {
       return recorded(this, step.bind(this, message), () => stepped(message));
     },
-    proposeBatch(this: RawNode, proposals: readonly Proposal[]) {
-      return recorded(this, proposeBatch.bind(this, proposals), ({ accepted }) => ({
+    proposeWithoutCopy(this: RawNode, proposals: readonly Proposal[]) {
+      return recorded(this, proposeWithoutCopy.bind(this, proposals), ({ accepted }) => ({
         kind: "proposals",
         sizes: accepted ? proposals.map(({ context, data }) => context.length + data.length) : [],
       }));
@@ -102,7 +102,7 @@ export function recordCoreInputs(inputs: CoreInput[]): () => void {
     },
   });
   return () => {
-    Object.assign(prototype, { tick, step, proposeBatch, readIndex, requestSnapshot });
+    Object.assign(prototype, { tick, step, proposeWithoutCopy, readIndex, requestSnapshot });
     Object.assign(prototype, { campaign, transferLeader, reportUnreachable, ready, onPersistReady });
   };
 }

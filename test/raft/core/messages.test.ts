@@ -19,6 +19,7 @@ import {
   copyMessage,
   copySnapshot,
   EntryArena,
+  EntryChunks,
   entrySize,
   frozenEntry,
   limitSize,
@@ -193,6 +194,15 @@ describe("EntryArena", () => {
 
   test("copies bytes that were not passed to the constructor", () => {
     expect(new EntryArena([]).copy(filled(3))).toEqual(filled(3));
+  });
+});
+
+describe("EntryChunks", () => {
+  test("continues in a new chunk after the last one was transferred", () => {
+    const chunks = new EntryChunks();
+    const { buffer } = chunks.copy(filled(100), 1_000);
+    structuredClone(buffer, { transfer: [buffer as ArrayBuffer] });
+    expect(chunks.copy(filled(100), 1_000)).toEqual(filled(100));
   });
 });
 

@@ -1,11 +1,13 @@
 // A request that was made on the leader reaches the evaluator as the same object, so it can carry more than its bytes. Looking that
 // up in a `WeakMap` would slow down every garbage collection while requests wait.
 
+import { IS_ANNOTATED } from "../../../raft/runtime/requests/annotated-command.js";
 import { type AsyncContext, currentContext } from "../../../util/async-context.js";
 import type { DecodedInput } from "../../sending/decoded-input.js";
 import type { Batch } from "./operator-command.js";
 
 export class LocalProposal extends Uint8Array<ArrayBufferLike> {
+  readonly [IS_ANNOTATED] = true;
   /** The async context of the call, in which the schema and the handler run. */
   asyncContext: AsyncContext | undefined;
   decoded: DecodedInput | undefined;

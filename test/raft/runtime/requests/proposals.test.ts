@@ -194,6 +194,20 @@ test("a command that is not a Uint8Array is refused without affecting others", a
   await group.stop();
 });
 
+test.each([1, 300, 4_096, 5_000])(
+  "commands of %i bytes are applied as they were at their calls",
+  async (size) => {
+    const { group, leader } = await settledGroup();
+    const texts = [..."abcdefghijklmnopqrstuvwxyz0123456789"].map((letter) => letter.repeat(size));
+    const scratch = Buffer.alloc(size);
+    const calls = texts.map((text) => leader.node.propose(scratch.fill(text)));
+    scratch.fill("!");
+    const results = await resultOf(group, Promise.all(calls));
+    expect(results.map(({ result }) => textOf(result).split("@")[0])).toEqual(texts);
+    await group.stop();
+  },
+);
+
 test("a command times out at its deadline and frees its slot", async () => {
   const group = await Group.led(IDS);
   const { node: leader } = await group.elect();
