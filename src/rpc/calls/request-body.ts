@@ -67,6 +67,8 @@ export class RequestBody {
   }
 
   decompress({ flags, body }: Frame): Uint8Array | Promise<Uint8Array> {
+    // Only a response has a frame for its end.
+    if ((flags & ~compressedFlag) !== 0) throw new ConnectError("unexpected end flag", Code.InvalidArgument);
     if ((flags & compressedFlag) === 0) return body;
     if (this.compression === undefined) {
       throw new ConnectError(

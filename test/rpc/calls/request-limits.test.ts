@@ -76,6 +76,16 @@ test.each([
   expect(textOf(await call.finish(Buffer.alloc(8_000, Buffer.from(field))))).toContain("too many fields");
 });
 
+test.each([
+  { type: "application/grpc", flags: 0x02 },
+  { type: "application/grpc-web", flags: 0x80 },
+])("a request's frame with the flag of an end is refused: %o", async ({ type, flags }) => {
+  const { open, served } = nodeWith();
+  const response = await open({ path: GET, type }).finish(Buffer.from([flags, 0, 0, 0, 0]));
+  expect(decodeURIComponent(textOf(response))).toContain("unexpected end flag");
+  expect(served).toEqual([]);
+});
+
 test("a compressed login may not expand beyond the small limit", async () => {
   const { open, served } = nodeWith(() => UNAUTHENTICATED);
   const call = open({ path: GET, type: "application/proto" }, { "content-encoding": "gzip" });
