@@ -1,6 +1,7 @@
 // Tests what a page concludes from a refusal, which may be the response to a copy that its browser has resent.
 
 import { Code, ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
+import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { expect, onTestFinished, test } from "vitest";
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
 import { DatabaseCalls } from "../../../src/client/database/database-calls.js";
@@ -38,8 +39,25 @@ function connect(isBrowser: boolean, refusal: ConnectError, refusals = Number.PO
   const options = { endpoints: ["a:1"], deadlineMs: 1_000 };
   const transport = new FailoverTransport({ ...options, dialer, isBrowser }, options);
   onTestFinished(() => transport.close());
-  return { calls: new DatabaseCalls(transport, 1_000), topics: createClient(Topics, transport), received };
+  return {
+    transport,
+    calls: new DatabaseCalls(transport, 1_000),
+    topics: createClient(Topics, transport),
+    received,
+  };
 }
+
+test("a page's upload is refused before it is sent", async () => {
+  const { transport, received } = connect(true, EXPIRED);
+  const upload = { ...Topics.method.create, methodKind: "client_streaming" } as const;
+  await expect(
+    transport.stream(upload, undefined, undefined, undefined, createAsyncIterable([{}])),
+  ).rejects.toMatchObject({
+    code: Code.Unimplemented,
+    rawMessage: expect.stringContaining("a browser cannot stream"),
+  });
+  expect(received).toEqual([]);
+});
 
 test("a page does not renumber a command whose session has expired, and its next command succeeds", async () => {
   const { calls, received } = connect(true, EXPIRED, 1);
