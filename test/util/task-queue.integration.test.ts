@@ -3,16 +3,24 @@
 import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
 
-const PROGRAM = `
-  import { Window } from "happy-dom";
+const REGISTER = `
   const { EventTarget, Event, CustomEvent } = new Window();
-  Object.assign(globalThis, { EventTarget, Event, CustomEvent });
+  Object.assign(globalThis, { EventTarget, Event, CustomEvent });`;
+const IMPORT = `
   const { PlacementClient } = await import("raft-node");
-  await new PlacementClient({ endpoints: "127.0.0.1:1" }).close();
-  const { TaskQueue } = await import("./dist/util/task-queue.js");
-  console.log(await new TaskQueue(1).add(async () => "done"));`;
+  const { TaskQueue } = await import("./dist/util/task-queue.js");`;
 
-test("the package loads and runs queued tasks if EventTarget is that of a DOM", () => {
-  const options = { input: PROGRAM, encoding: "utf8", cwd: new URL("../..", import.meta.url) } as const;
+test.for([
+  ["before", REGISTER + IMPORT],
+  ["after", IMPORT + REGISTER],
+])("the package runs queued tasks if a DOM is registered %s the import", ([, setUp]) => {
+  const input = `
+    import { Window } from "happy-dom";
+    ${setUp}
+    await new PlacementClient({ endpoints: "127.0.0.1:1" }).close();
+    const queue = new TaskQueue(1);
+    const [result] = await Promise.all([queue.add(async () => "done"), queue.onIdle()]);
+    console.log(result);`;
+  const options = { input, encoding: "utf8", cwd: new URL("../..", import.meta.url) } as const;
   expect(execFileSync(process.execPath, ["--input-type=module"], options)).toBe("done\n");
 });

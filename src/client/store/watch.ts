@@ -155,6 +155,8 @@ export async function* watchKeys(
     position.requireCluster(failure);
     failures.add(failure, endpoints);
     retry = { failedMs: performance.now(), waitMs: failures.waitMs(endpoints, nodes.random) };
+    // An attempt can fail without any I/O, and before its backoff.
+    await delay(systemClock, 0, signal);
   }
 }
 
