@@ -46,7 +46,9 @@ export function limitToExposed({
   }
   if (access.limitsCallers) return;
   certificates?.requirePeerNames();
-  const { token, file } = openLocalToken(options.dataDir);
+  const { token, file } = openLocalToken(options.dataDir, (skipped, reason) =>
+    logger.warn({ needsAction: true }, `the local token ${skipped} is not used: ${reason}`),
+  );
   if (file === undefined) {
     logger.warn(
       { needsAction: true },

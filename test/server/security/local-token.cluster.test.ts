@@ -1,6 +1,16 @@
 // Where nodes keep their local token, and how nodes and commands with different tokens, or with none, work together.
 
-import { chmodSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import {
+  chmodSync,
+  chownSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -46,6 +56,36 @@ test.runIf(hasModes)("only its user can read the token, even after its rights we
   openLocalToken(temporaryFolder());
   expect(statSync(file).mode & 0o777).toBe(0o600);
 });
+
+test.runIf(hasModes).for(["a token", "another text"])(
+  "a link to %s leaves its target's mode alone",
+  (kind) => {
+    useHome();
+    const { token, file = "" } = openLocalToken(temporaryFolder());
+    const target = join(temporaryFolder(), "target");
+    writeFileSync(target, kind === "a token" ? token : "two words");
+    chmodSync(target, 0o644);
+    rmSync(file);
+    symlinkSync(target, file);
+    expect(readLocalToken()).toBe(kind === "a token" ? token : undefined);
+    expect(statSync(target).mode & 0o777).toBe(0o644);
+  },
+);
+
+test.runIf(process.geteuid?.() === 0)(
+  "root's token is used, and another user's is named with its owner",
+  () => {
+    useHome();
+    const { token, file = "" } = openLocalToken(temporaryFolder());
+    const geteuid = vi.spyOn(process, "geteuid").mockReturnValue(10_001);
+    onTestFinished(() => geteuid.mockRestore());
+    expect(readLocalToken()).toBe(token);
+    chownSync(file, 10_002, 0);
+    const onSkipped = vi.fn();
+    expect(openLocalToken(temporaryFolder(), onSkipped).token).not.toBe(token);
+    expect(onSkipped.mock.calls).toEqual([[file, "it belongs to the user 10002"]]);
+  },
+);
 
 test.for<[string, (home: string) => void]>([
   ["does not exist", (home) => useHome(join(home, "missing"))],
