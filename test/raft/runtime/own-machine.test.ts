@@ -401,6 +401,23 @@ test("the log is not compacted behind an incomplete snapshot that the store cann
   expect(host.log.storage.firstIndex()).toBe(2n);
 });
 
+test("only the first stop of a class of machines waits for the chunks of an empty snapshot", async () => {
+  class Drained extends Rows {
+    override write = async (): Promise<void> => {};
+  }
+  const host = hostInRealTime();
+  const stopMs = async (): Promise<number> => {
+    const node = await host.start(new Drained());
+    await host.write(node, ["a"]);
+    const startMs = host.clock.nowMs();
+    const stopped = node.stop({ saveMs: 1_000 }).then(() => host.clock.nowMs() - startMs);
+    await host.clock.advance(1_000);
+    expect(host.snapshots.latest()?.metadata?.index).toBe(host.log.storage.lastIndex());
+    return stopped;
+  };
+  expect((await stopMs()) - (await stopMs())).toBe(500);
+});
+
 test("only the first snapshot of a correct machine waits, and its state is released meanwhile", async () => {
   const host = hostInRealTime();
   const machine = new (class extends Rows {

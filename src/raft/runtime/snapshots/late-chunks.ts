@@ -20,7 +20,7 @@ const LONG_WAIT_MS = 5_000;
 const CHECK_INTERVAL_MS = 100;
 
 /**
- * For each class of machines, the time at which a `write` with chunks first resolved, or infinity after a late chunk. The groups of
+ * For each class of machines, the time at which the first shared wait began, or infinity after a late chunk. The groups of
  * a process share it, so that they do not wait one after another.
  */
 const quietSince = new WeakMap<object, number>();
@@ -58,13 +58,14 @@ export class LateChunks {
 
   /**
    * Call it when a `write` has resolved. It does not wait on a simulated clock, which a test may never advance.
-   * @param hasChunks a `write` without chunks does not show whether the machine awaits them
+   * @param isShared whether it counts for later snapshots. A `write` without chunks does not show whether the machine awaits them,
+   *   but a stop cannot wait for each group.
    */
-  async wait(hasChunks: boolean, isNeeded: () => boolean): Promise<void> {
+  async wait(isShared: boolean, isNeeded: () => boolean): Promise<void> {
     const { clock } = this.context;
     if (clock.isReal !== true) return;
     const resolvedMs = clock.nowMs();
-    if (hasChunks && !quietSince.has(this.#machineClass)) quietSince.set(this.#machineClass, resolvedMs);
+    if (isShared && !quietSince.has(this.#machineClass)) quietSince.set(this.#machineClass, resolvedMs);
     while (this.failure === undefined) {
       const sinceMs = Math.min(quietSince.get(this.#machineClass) ?? resolvedMs, resolvedMs);
       if (clock.nowMs() - sinceMs >= (isNeeded() ? SHORT_WAIT_MS : LONG_WAIT_MS)) return;

@@ -3,7 +3,7 @@
 
 import { type Backoff, fullBackoffMs } from "../../../util/backoff.js";
 import type { Clock } from "../../../util/clock.js";
-import type { NodeId } from "../../core/types.js";
+import type { LogIndex, NodeId } from "../../core/types.js";
 
 /** The first delay is shorter than a heartbeat interval, so an offer lost in transit is retried immediately. */
 const BACKOFF: Backoff = { firstMs: 50, longestMs: 5_000 };
@@ -12,7 +12,8 @@ const FORGET_MS = 2 * BACKOFF.longestMs;
 
 interface Offer {
   readonly atMs: number;
-  /** The number of consecutive offers before this one. */
+  readonly matched: LogIndex;
+  /** The number of consecutive offers that have failed before this one. */
   readonly earlier: number;
 }
 
@@ -21,15 +22,16 @@ export class OfferBackoff {
 
   constructor(private readonly clock: Pick<Clock, "nowMs">) {}
 
-  /** Whether the peer may be offered a snapshot now. If so, that counts as an offer. */
-  tryOffer(to: NodeId): boolean {
+  /** Whether the peer may be offered a snapshot now. If so, that counts as an offer, which has failed unless `matched` grows. */
+  tryOffer(to: NodeId, matched: LogIndex): boolean {
     const nowMs = this.clock.nowMs();
     this.#last ??= new Map();
     for (const [id, { atMs }] of this.#last) if (nowMs - atMs >= FORGET_MS) this.#last.delete(id);
-    const last = this.#last.get(to);
+    const previous = this.#last.get(to);
+    const last = previous !== undefined && matched <= previous.matched ? previous : undefined;
     // The delay runs from the offer, so one that took longer than that to fail can be retried immediately.
     if (last !== undefined && nowMs - last.atMs < fullBackoffMs(BACKOFF, last.earlier)) return false;
-    this.#last.set(to, { atMs: nowMs, earlier: last === undefined ? 0 : last.earlier + 1 });
+    this.#last.set(to, { atMs: nowMs, matched, earlier: last === undefined ? 0 : last.earlier + 1 });
     return true;
   }
 }

@@ -6,10 +6,10 @@ function offersOf() {
   const clock = new ManualClock();
   const offers = new OfferBackoff(clock);
   /** Returns how long each of the next offers is delayed when it is tried continuously. */
-  const waitsMs = (to: bigint, count: number) =>
+  const waitsMs = (to: bigint, count: number, matched = 0n) =>
     Array.from({ length: count }, () => {
       const startMs = clock.nowMs();
-      while (!offers.tryOffer(to) && clock.nowMs() - startMs < 60_000) clock.jump(10);
+      while (!offers.tryOffer(to, matched) && clock.nowMs() - startMs < 60_000) clock.jump(10);
       return clock.nowMs() - startMs;
     });
   return { clock, waitsMs };
@@ -17,6 +17,12 @@ function offersOf() {
 
 test("the delay between offers doubles, up to five seconds", () => {
   expect(offersOf().waitsMs(2n, 11)).toEqual([0, 50, 100, 200, 400, 800, 1_600, 3_200, 5_000, 5_000, 5_000]);
+});
+
+test("a peer that has installed its snapshot gets the next one at once", () => {
+  const { waitsMs } = offersOf();
+  waitsMs(2n, 5);
+  expect([...waitsMs(2n, 1, 10n), ...waitsMs(2n, 3, 20n)]).toEqual([0, 0, 50, 100]);
 });
 
 test("each peer has its own backoff", () => {
