@@ -85,8 +85,11 @@ test("a leader stays if every node is as slow", async () => {
   expect(elections()).toBe(0);
 });
 
-test("leadership moves once a minute at most if every leader is too slow", async () => {
+test("leadership comes to rest if every leader is too slow", async () => {
   const { writeFor, elections } = await start(({ node }) => (node.isLeader ? 3_000 : 0));
-  await writeFor(2.5 * MINUTE_MS);
-  expect(elections()).toBe(2);
+  await writeFor(4 * MINUTE_MS);
+  const moves = elections();
+  expect(moves).toBeLessThanOrEqual(3);
+  await writeFor(11 * MINUTE_MS);
+  expect(elections()).toBe(moves);
 });
