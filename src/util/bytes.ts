@@ -8,3 +8,8 @@ export function isBytes(value: unknown): value is Uint8Array {
 export function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
   return Buffer.compare(a, b) === 0;
 }
+
+/** The memory that a payload takes. V8 stores a whole text with two bytes for each character if one is beyond Latin-1. */
+export function heldBytesOf(payload: string | Uint8Array): number {
+  return typeof payload === "string" && /[\u0100-\uffff]/.test(payload) ? 2 * payload.length : payload.length;
+}

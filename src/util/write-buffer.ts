@@ -1,5 +1,6 @@
 // Changes that wait in memory to be written to a file. They can be read by key and in key order.
 
+import { heldBytesOf } from "./bytes.js";
 import { type Bounds, type Chunk, mergeChunks } from "./rows.js";
 import { SortedRows } from "./sorted-rows.js";
 
@@ -130,6 +131,6 @@ class WriteBuffer<Row extends BufferedRow<string | Uint8Array> = BufferedRow> {
   }
 
   #bytesOf({ key, encoded }: Row): number {
-    return this.bytesPerRow + key.length + (encoded?.length ?? 0);
+    return this.bytesPerRow + key.length + heldBytesOf(encoded ?? "");
   }
 }

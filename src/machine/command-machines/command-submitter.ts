@@ -2,6 +2,7 @@
 // handler will run it, and the entry has the newest format that all members support.
 
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { heldBytesOf } from "../../util/bytes.js";
 import type { Engine, EngineStatus } from "../engine.js";
 import { commonCommandFormat, formatWith, hasFeature, notEnabled, versionName } from "../formats.js";
 import type { Payload } from "../input/input.js";
@@ -62,8 +63,8 @@ export class CommandSubmitter implements Submitter {
   }
 
   #encoded(name: string, newest: Payload, earlier?: Payloads): EncodedCommand {
-    let bytes = newest.length;
-    for (const { length } of earlier?.values() ?? []) bytes += length;
+    let bytes = heldBytesOf(newest);
+    for (const payload of earlier?.values() ?? []) bytes += heldBytesOf(payload);
     return { bytes, form: () => this.formOf(name, newest, earlier) };
   }
 

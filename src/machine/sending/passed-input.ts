@@ -2,6 +2,7 @@
 // caller may change the original meanwhile. So it waits as text, which is several times smaller than a copy.
 
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
+import { heldBytesOf } from "../../util/bytes.js";
 
 export class PassedInput {
   #kept: { readonly text: string } | { readonly value: unknown } | undefined;
@@ -17,7 +18,7 @@ export class PassedInput {
   }
 
   get bytes(): number {
-    return this.#kept !== undefined && "text" in this.#kept ? this.#kept.text.length : 0;
+    return this.#kept !== undefined && "text" in this.#kept ? heldBytesOf(this.#kept.text) : 0;
   }
 
   /** Returns undefined after `drop`. */

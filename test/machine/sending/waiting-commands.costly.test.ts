@@ -22,16 +22,21 @@ test.each([
   { role: "leader", hasKeys: false, accepted: 64 },
   { role: "follower", hasKeys: false, accepted: 64 },
   { role: "follower", hasKeys: true, accepted: 32 },
+  { role: "leader", hasKeys: false, accepted: 32, ending: "€" },
+  { role: "follower", hasKeys: true, accepted: 16, ending: "€" },
 ])(
   "a burst is refused beyond the limit, until its commands have ended: %o",
-  async ({ role, hasKeys, accepted }) => {
+  async ({ role, hasKeys, accepted, ending = "" }) => {
     await using cluster = await smallCluster();
     const leader = await cluster.leader();
     const node = cluster.nodes.find((each) => (each === leader) === (role === "leader")) ?? expect.fail();
     const controller = new AbortController();
     const burst = Array.from({ length: accepted + 2 }, (_, at) =>
       node.commands
-        .measure(LARGE, { signal: controller.signal, idempotencyKey: hasKeys ? `key ${at}` : undefined })
+        .measure(LARGE + ending, {
+          signal: controller.signal,
+          idempotencyKey: hasKeys ? `key ${at}` : undefined,
+        })
         .catch(({ code, message }: RaftNodeError) => `${code}: ${message}`),
     );
     controller.abort();
