@@ -28,6 +28,8 @@ export function heapLimitBytes(): number {
   if (percentage > 0) return memoryShare(percentage / 100, totalBytes);
   const oldMib = flagValue("max-old-space-size");
   if (oldMib > 0) return Math.min(totalBytes, oldMib * MIB);
+  // V8 gives the young generation up to a fifth of this total.
+  if (flagValue("max-heap-size") > 0) return 0.8 * totalBytes;
   const youngMib = SEMI_SPACES * flagValue("max-semi-space-size") || resourceLimits.maxYoungGenerationSizeMb;
   return totalBytes - (youngMib ?? 0) * MIB;
 }

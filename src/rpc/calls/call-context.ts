@@ -165,6 +165,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
 
   keepChargedUntil(work: Promise<unknown>): void {
     this.#remainingWork = work;
+    if (this.reservation !== undefined) this.reservation.remainingWork = work;
   }
 
   /** The argument of `keepChargedUntil`. */

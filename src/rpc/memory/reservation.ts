@@ -49,6 +49,8 @@ const NO_PIECES: readonly Uint8Array[] = [];
 
 export class Reservation implements ResponseMemory {
   isRead = false;
+  /** See `keepChargedUntil` of a call's context. */
+  remainingWork: Promise<unknown> | undefined;
   #pool: ResponsePool | undefined;
   /** The whole size, including `#pieces`. */
   #bytes = 0;
@@ -124,7 +126,10 @@ export class Reservation implements ResponseMemory {
 
   /** Must be called when the handler has returned, and its last response is queued. */
   finish(): void {
-    if (this.#pool !== undefined) this.account.whenSent(() => this.release());
+    if (this.#pool === undefined) return;
+    const release = (): void => this.account.whenSent(() => this.release());
+    if (this.remainingWork === undefined) release();
+    else void this.remainingWork.then(release);
   }
 
   #hold(pool: ResponsePool | undefined, bytes: number, pieces = NO_PIECES): void {

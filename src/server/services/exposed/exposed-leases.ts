@@ -89,7 +89,7 @@ export class ExposedLeases {
     const { authorizer } = this.parts;
     const requested = checkedLease(name, { key: keyOf(name, lease), epoch: lease?.epoch });
     if (authorizer === undefined) return requested;
-    const { input } = await authorizer.allow({ kind: "lease", name, input: requested }, context, undefined);
+    const { input } = await authorizer.allow({ kind: "lease", name, input: requested }, context);
     // A hook that adds a tenant to every input means to restrict its caller, but the field would have no effect here.
     if (Object.keys(Object(input)).some((field) => field !== "key" && field !== "epoch"))
       throw denied(

@@ -1,5 +1,6 @@
 // Finds the fields of an input that `expose.authorize` has set, by comparing it with what the caller has sent.
 
+import { isDeepStrictEqual } from "node:util";
 import { type Fields, isObject, setField } from "../../../protocol/values/object-kinds.js";
 import { copyResult, encodeValue } from "../../../protocol/values/plain-data.js";
 
@@ -31,7 +32,31 @@ export function isRecord(value: unknown): value is Fields {
   return Object.prototype.toString.call(value) === "[object Object]";
 }
 
-export function originalsOf(sent: unknown): Originals {
+/** Returns what the caller has sent. It shares those fields with the hook's argument that the hook has not changed in place. */
+export function sentInput(decoded: unknown, given: unknown): unknown {
+  if (isDeepStrictEqual(decoded, given)) return given;
+  if (isRecord(decoded) && isRecord(given)) {
+    for (const name of Object.keys(decoded))
+      if (isDeepStrictEqual(decoded[name], given[name])) setField(decoded, name, given[name]);
+  }
+  return decoded;
+}
+
+/** Whether the hook has set only accepted fields. Unlike `watchedCopy`, it does not look into what the hook has passed on. */
+export function setsOnly(
+  accepts: (path: readonly string[]) => boolean,
+  sent: unknown,
+  allowed: unknown,
+  path: readonly string[] = [],
+): boolean {
+  if (allowed === sent || allowed === undefined) return true;
+  if (!hasFields(allowed)) return accepts(path);
+  return Object.keys(allowed).every((name) =>
+    setsOnly(accepts, Object(sent)[name], allowed[name], [...path, name]),
+  );
+}
+
+function originalsOf(sent: unknown): Originals {
   const { valuesAt, placeOf }: Originals = { valuesAt: new Map(), placeOf: new Map() };
   const visit = (value: unknown, place: string): void => {
     if (hasFields(value)) {
@@ -83,7 +108,8 @@ export function copyWith(
 }
 
 /** Copies the input, with a getter for each field that the caller has not sent. */
-export function watchedCopy(allowed: unknown, originals: Originals, isMessage: boolean): WatchedInput {
+export function watchedCopy(allowed: unknown, sent: unknown, isMessage: boolean): WatchedInput {
+  const originals = originalsOf(sent);
   const fields: HookField[] = [];
   const copyOf = (value: unknown, path: readonly string[], ownPlace: string): unknown => {
     if (!hasFields(value)) return copyIfPlain(value);

@@ -27,24 +27,14 @@ export class OverridableFields {
   /** Whether a caller's value replaces the hook's, by the subject and the path of the field. */
   readonly #isOverridable = new Map<string, boolean>();
 
-  /** Call it before the hook sees the input. Its result resolves with a field of the hook's input that a caller can set. */
-  watch(
+  /** Resolves with a field of the hook's input that a caller can set. @param given the object that the hook has received */
+  async find(
     subject: string,
-    input: unknown,
-  ): (allowed: unknown, askAgain: AskAgain) => Promise<string | undefined> {
-    const sent = input === undefined || isRecord(input) ? { ...input } : input;
-    return (allowed, askAgain) => {
-      // An input that the hook has changed in place was not spread, but its fields may have been.
-      const objects = rebuiltObjects(sent, allowed, []).filter((object) => object.allowed !== input);
-      return this.#find(subject, objects, (paths) => spreadAmong(paths, sent, askAgain));
-    };
-  }
-
-  async #find(
-    subject: string,
-    objects: readonly Rebuilt[],
-    findSpread: (paths: readonly Path[]) => Promise<Path[]>,
+    { sent = {}, given, allowed }: Record<"sent" | "given" | "allowed", unknown>,
+    askAgain: AskAgain,
   ): Promise<string | undefined> {
+    // An input that the hook has changed in place was not spread, but its fields may have been.
+    const objects = rebuiltObjects(sent, allowed, []).filter((object) => object.allowed !== given);
     const keyOf = (path: Path): string => `${subject} ${path.join(".")}`;
     const early = objects.flatMap(earlyFields);
     const room = MAX_KNOWN_FIELDS - this.#isOverridable.size;
@@ -53,7 +43,7 @@ export class OverridableFields {
       .slice(0, room);
     // Other calls do not wait for the result, because the hook may hang.
     for (const path of untried) this.#isOverridable.set(keyOf(path), false);
-    for (const path of await findSpread(untried)) this.#isOverridable.set(keyOf(path), true);
+    for (const path of await spreadAmong(untried, sent, askAgain)) this.#isOverridable.set(keyOf(path), true);
     const suspects = [...early, ...objects.flatMap(unchangedFields)];
     return suspects.find((path) => this.#isOverridable.get(keyOf(path)))?.join(".");
   }

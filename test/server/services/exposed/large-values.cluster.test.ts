@@ -9,9 +9,8 @@ import { z } from "zod";
 import { DatabaseService } from "../../../../src/gen/service_pb.js";
 import { defineDatabase, type ExposeConfig } from "../../../../src/index.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
-import { oldGenerationBytes } from "../../../../src/util/heap.js";
 import { failureOf } from "../../../support/failure.js";
-import { collectGarbage, kept } from "../../../support/garbage.js";
+import { kept } from "../../../support/garbage.js";
 import { startCluster } from "../../../support/nodes.js";
 
 const zeros = (length: number): number[] => Array(length).fill(0);
@@ -65,9 +64,13 @@ test.each([
   expect(await call).toMatchObject({ code: Code.Canceled });
 });
 
-test.each(["command", "query"] as const)(
-  "a %s waits for memory before its input is decoded for the hook",
-  async (kind) => {
+test.each([
+  { kind: "command", input: Array(10_000).fill({}) },
+  { kind: "query", input: Array(10_000).fill({}) },
+  { kind: "command", input: Object.fromEntries(Array.from({ length: 12_000 }, (_, at) => [`_${at}`, 0])) },
+] as const)(
+  "a $kind waits for memory before its input is decoded for the hook: case %#",
+  async ({ kind, input }) => {
     const verdicts: ((isAllowed: boolean) => void)[] = [];
     let isHolding = true;
     const authorize = ({ name }: { name: unknown }) =>
@@ -78,8 +81,8 @@ test.each(["command", "query"] as const)(
       transportLimits: { maxCallMemoryBytes: 32 * 1024 * 1024 },
     });
     const client = clientOf(address);
-    // Each takes 30 KB as text, and over 1 MB once it is decoded.
-    const request = withText("take", Array(10_000).fill({}));
+    // Each takes little as text, and over 1 MB once it is decoded.
+    const request = withText("take", input);
     const calls = Array.from({ length: 20 }, () => client[kind](request, { timeoutMs: 60_000 }));
     await expect.poll(() => verdicts.length).toBeGreaterThan(0);
     await client.command(withText("zeros", 1), { timeoutMs: 60_000 });
@@ -89,6 +92,24 @@ test.each(["command", "query"] as const)(
     await Promise.all(calls);
   },
 );
+
+test("an input keeps its memory while the hook outlasts the call's deadline", async () => {
+  const verdict = Promise.withResolvers<boolean>();
+  const authorize = vi.fn(() => verdict.promise);
+  const { address } = await startCluster(1, {
+    machine,
+    expose: { ...expose, authorize },
+    transportLimits: { maxCallMemoryBytes: 32 * 1024 * 1024 },
+  });
+  // Two of these fill the memory for inputs.
+  const request = withText("take", Array(27_000).fill({}));
+  const send = (timeoutMs: number) => clientOf(address).command(request, { timeoutMs });
+  while (authorize.mock.calls.length < 2) await failureOf(send(200));
+  await failureOf(send(300));
+  expect(authorize).toHaveBeenCalledTimes(2);
+  verdict.resolve(true);
+  await send(60_000);
+});
 
 test("a result that the heap cannot hold as a Value is refused with the advice to ask for text", async () => {
   const { replica, address } = await startCluster(1, { machine, expose });
@@ -112,21 +133,15 @@ test("a result that the heap cannot hold as a Value is refused with the advice t
   expect((await client.query(withText("zeros", 100))).result?.kind.case).toBe("listValue");
 });
 
-test("garbage in the heap does not keep a result from being served as a Value", async () => {
+test("whether a result is served as a Value does not depend on what the heap holds", async () => {
   const { replica, address } = await startCluster(1, { machine, expose });
   await replica.commands.take(0, { deadlineMs: 60_000 });
-  collectGarbage();
-  vi.stubEnv(
-    "NODE_OPTIONS",
-    `--max-old-space-size=${Math.ceil((1.2 * oldGenerationBytes()) / 2 ** 20) + 40}`,
-  );
+  // This process already holds more than that.
+  vi.stubEnv("NODE_OPTIONS", "--max-old-space-size=16");
   onTestFinished(() => void vi.unstubAllEnvs());
-  // A collection moves the arrays into the old generation, where they stay until the next one.
-  const garbage = Array.from({ length: 100 }, () => zeros(100_000));
-  collectGarbage();
-  garbage.length = 0;
-  const { result } = await clientOf(address).query(withText("zeros", 100_000));
-  expect(result?.kind.case).toBe("listValue");
+  const client = clientOf(address);
+  expect((await client.query(withText("zeros", 25_000))).result?.kind.case).toBe("listValue");
+  await expect(client.query(withText("zeros", 30_000))).rejects.toThrow("set as_text");
 });
 
 test("an input that is too deep for a Value is refused with the advice to send text", async () => {
