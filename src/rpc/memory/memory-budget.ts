@@ -190,6 +190,8 @@ export class ConnectionMemory {
   promote(trust: "client" | "peer"): void {
     const from = this.#share;
     if (from.trust === trust || from.trust === "peer" || !from.connections.delete(this)) return;
+    // The peers' share is too small for the running handlers of a client, and eviction cannot free them.
+    if (from.trust === "client") for (const account of this.#accounts) account.leavePinsIn(from);
     from.openBytes -= this.#bytes;
     this.#share = this.shares[trust];
     this.#share.connections.add(this);
@@ -240,6 +242,8 @@ export class MemoryAccount implements ResponseOutput {
   #whenSent: (() => void)[] | undefined;
   #bufferedBytes = 0;
   #pinnedBytes = 0;
+  /** What was pinned before the connection left this share. */
+  #left: { readonly share: Share; bytes: number } | undefined;
   #wasEvicted = false;
   /** Set when the account is closed: the share that its pinned bytes remain charged to. */
   #closedIn: Share | undefined;
@@ -316,11 +320,25 @@ export class MemoryAccount implements ResponseOutput {
     return true;
   }
 
-  unpin(bytes: number): void {
+  /** Keeps the pinned bytes charged to a share that the connection leaves, like those of a closed call. */
+  leavePinsIn(share: Share): void {
+    this.#left = { share, bytes: this.#pinnedBytes };
+    share.lingeringBytes += this.#pinnedBytes;
+    this.connection.charge(-this.#pinnedBytes);
+    this.#pinnedBytes = 0;
+  }
+
+  unpin(allBytes: number): void {
+    if (allBytes === 0) return;
+    this.connection.uploads.handle(-allBytes);
+    if (allBytes >= LARGE_REQUEST_BYTES && !this.#wasEvicted) this.connection.uploads.served();
+    const bytes = Math.max(0, allBytes - (this.#left?.bytes ?? 0));
+    if (this.#left !== undefined) {
+      this.#left.bytes -= allBytes - bytes;
+      this.#left.share.lingeringBytes -= allBytes - bytes;
+    }
     if (bytes === 0) return;
     this.#pinnedBytes -= bytes;
-    this.connection.uploads.handle(-bytes);
-    if (bytes >= LARGE_REQUEST_BYTES && !this.#wasEvicted) this.connection.uploads.served();
     if (this.#closedIn === undefined) this.connection.charge(-bytes);
     else this.#closedIn.lingeringBytes -= bytes + (this.#pinnedBytes === 0 ? this.baseBytes : 0);
   }

@@ -71,6 +71,20 @@ test("handlers of cancelled calls count against their share until they return", 
   expect(client.pin(500)).toBe(true);
 });
 
+test("a running call stays in the clients' share when its connection becomes a peer's", () => {
+  const { budget, cancelled, connect, call } = server();
+  const connection = connect("", "client");
+  const running = call(connection, "running", 10);
+  expect(running.pin(5_000)).toBe(true);
+  connection.promote("peer");
+  expect(call(connection, "message", 10).pin(1_000)).toBe(true);
+  expect(cancelled).toEqual([]);
+  call(connect("", "client"), "too large", 4_500);
+  expect(cancelled).toEqual(["too large"]);
+  running.unpin(5_000);
+  expect(budget.usedBytes).toBe(1_020);
+});
+
 test("any sequence of calls stays within the budget, and leaves nothing charged", async () => {
   const step = fc.record({
     act: fc.constantFrom("open", "open", "add", "pin", "pin", "unpin", "close", "client", "peer"),
