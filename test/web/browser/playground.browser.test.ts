@@ -24,6 +24,13 @@ function node(page: Page, id: number) {
   return page.getByRole("button", { name: new RegExp(`^Node ${id} term`) });
 }
 
+async function openFile(page: Page, story: string): Promise<void> {
+  await page.getByRole("button", { name: "Stories" }).click();
+  const file = { name: "lesson.txt", mimeType: "text/plain", buffer: Buffer.from(story) };
+  await page.getByLabel("Open a file").setInputFiles(file);
+  await page.locator("dialog").waitFor({ state: "detached" });
+}
+
 /** Fast-forwards the page's clock until `words` appear. */
 async function runUntil(page: Page, words: string): Promise<void> {
   await page.clock.install();
@@ -123,17 +130,68 @@ describe.runIf(hasBrowser)("the playground", () => {
 
   test("opens a story file at its first step and reports the line of an error", async () => {
     const page = await open(url);
-    const choose = async (story: string) => {
-      await page.getByRole("button", { name: "Stories" }).click();
-      const file = { name: "lesson.txt", mimeType: "text/plain", buffer: Buffer.from(story) };
-      await page.getByLabel("Open a file").setInputFiles(file);
-    };
-    await choose("# <b>Once</b> upon a time.\ncluster 1 2 3\nautomatic\nrun ticks=5\n");
+    await openFile(page, "# <b>Once</b> upon a time.\ncluster 1 2 3\nautomatic\nrun ticks=5\n");
     await page.getByText("1 / 7").waitFor();
     await page.getByText("<b>Once</b> upon a time.").waitFor();
-    await choose("cluster 1 2 3\n\ncampain 1\n");
+    await openFile(page, "cluster 1 2 3\n\ncampain 1\n");
     await page.getByText('Error: lesson.txt:3: there is no command "campain".').waitFor();
     await page.getByText("1 / 7").waitFor();
+  });
+
+  test("ends a caption where the learner leaves the story", async () => {
+    const page = await open(`${url}#story=split-network`);
+    const caption = page.getByText("the write is never committed");
+    await page.getByLabel("Step", { exact: true }).fill("27");
+    await caption.waitFor();
+    await page.getByRole("button", { name: "Heal the network" }).click();
+    await caption.waitFor({ state: "detached" });
+    await page.getByLabel("One step back").click();
+    await caption.waitFor();
+    await page.reload();
+    await page.getByRole("button", { name: "Back to Split network, step 27 of 28" }).click();
+    await page.getByLabel("One step forward").click();
+    await page.getByText("this is your own run").waitFor();
+  });
+
+  test("plays or names a line that was added directly below the output of a saved story", async () => {
+    const page = await open(url);
+    const saved = transcribe("cluster 1 2 3 4 5\n----\n", "saved");
+    await openFile(page, `${saved}crash 5\n`);
+    await page.getByText("1 / 2").waitFor();
+    await page.getByLabel("One step forward").click();
+    await node(page, 5).getByText("No power").waitFor();
+    for (const [line, why] of [
+      ["crsh 5", 'there is no command "crsh"'],
+      ["propose hello 1", 'the node id must come before "hello"'],
+      ["disk 1 slow fast", 'disk does not accept "fast"'],
+      ["deliver 9", "there is no node 9"],
+    ]) {
+      await openFile(page, `${saved}${line}\n`);
+      await page.getByText(`Error: lesson.txt:4: ${why}.`).waitFor();
+    }
+  });
+
+  test("shows an error within a low window", async () => {
+    const page = await open(url, { viewport: { width: 1_280, height: 650 } });
+    await openFile(page, "campain 1\n");
+    const { y, height } = (await page.getByRole("alert").boundingBox()) ?? expect.fail();
+    expect(y).toBeGreaterThan(0);
+    expect(Math.floor(y + height)).toBeLessThanOrEqual(650);
+  });
+
+  test("keeps the last ten sessions across a reload", async () => {
+    const page = await open(url);
+    // Each step forward extends the session, and the new cluster moves it to the list.
+    for (let session = 0; session < 11; session += 1) {
+      await page.getByLabel("One step forward").click();
+      await page.getByRole("button", { name: "Stories" }).click();
+      await page.getByRole("dialog").getByRole("button", { name: "3", exact: true }).click();
+      await page.locator("dialog").waitFor({ state: "detached" });
+    }
+    await page.reload();
+    await page.getByRole("button", { name: "Stories" }).click();
+    const recent = page.getByRole("dialog").getByRole("button", { name: "Back to" });
+    await expect.poll(() => recent.count()).toBe(10);
   });
 
   test("works by touch on a phone without horizontal overflow", async () => {

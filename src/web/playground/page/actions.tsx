@@ -28,11 +28,6 @@ export function Actions({ playground }: { playground: Playground }) {
   return (
     <section class="actions" aria-label="What you can do">
       {chosen ?? <GroupActions playground={playground} />}
-      {playground.problem !== undefined && (
-        <p class="problem" role="alert">
-          {`Error: ${playground.problem}.`}
-        </p>
-      )}
     </section>
   );
 }

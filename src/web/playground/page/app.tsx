@@ -36,9 +36,7 @@ export function App({ playground }: { playground: Playground }) {
     playground.pause();
     setDialog("share");
   };
-  const { title, steps, view, at, recent } = playground;
-  // The author's last comment stays on display until the next one.
-  const comment = steps.slice(0, at).findLast((step) => step.comment !== "")?.comment;
+  const { title, steps, view, at, recent, caption, problem } = playground;
   return (
     <>
       <header class="top">
@@ -55,7 +53,7 @@ export function App({ playground }: { playground: Playground }) {
         <div class="intro">
           <h2>{title ?? "A cluster to play with"}</h2>
           <p>
-            {comment ?? ABOUT}
+            {caption ?? ABOUT}
             {title === undefined && (
               <>
                 {" "}
@@ -76,6 +74,11 @@ export function App({ playground }: { playground: Playground }) {
         </div>
         <Logs view={view} />
       </main>
+      {problem !== undefined && (
+        <p class="problem banner" role="alert">
+          {`Error: ${problem}.`}
+        </p>
+      )}
       {dialog === "library" && <LibraryDialog playground={playground} close={close} />}
       {dialog === "share" && <ShareDialog playground={playground} close={close} />}
     </>

@@ -18,7 +18,10 @@ const MAX_NODES = 7;
 export type Choice =
   { readonly kind: "node"; readonly id: NodeId } | { readonly kind: "message"; readonly number: number };
 
-const MAX_RECENT = 10;
+export const MAX_RECENT = 10;
+
+/** It is stored as a comment of the user's first command, so that it is also in links, files and saved sessions. */
+const DEPARTURE = "From here on, this is your own run, and the story no longer describes it.";
 
 /** A story and a position in it. */
 export interface StoryPosition {
@@ -76,6 +79,11 @@ export class Playground {
 
   get at(): number {
     return this.#session.at;
+  }
+
+  /** The last comment, which stays on display until the next one. */
+  get caption(): string | undefined {
+    return this.steps.slice(0, this.at).findLast(({ comment }) => comment !== "")?.comment;
   }
 
   get isRunning(): boolean {
@@ -149,16 +157,17 @@ export class Playground {
   }
 
   /**
-   * Runs the user's commands. The story branches at the current step, its previous version moves to the recent list, and the
-   * nodes switch to automatic mode.
+   * Runs the user's commands. The story branches at the current step, its previous version moves to the recent list, its
+   * caption ends, and the nodes switch to automatic mode.
    */
   do(...commands: readonly string[]): void {
     this.problem = undefined;
-    const { at } = this;
+    const { at, caption } = this;
+    const comment = caption === undefined || caption === DEPARTURE ? "" : DEPARTURE;
     const before = this.isAtEnd ? undefined : this.#present();
     const all = this.view.isAutomatic ? commands : ["automatic", ...commands];
     this.attempt(() => {
-      const lines = all.map((command) => ({ command, comment: "" }));
+      const lines = all.map((command, index) => ({ command, comment: index === 0 ? comment : "" }));
       this.#step(() => this.#session.doAll(lines), at + all.length - commands.length);
     });
     if (this.problem !== undefined) this.pause();

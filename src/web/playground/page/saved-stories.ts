@@ -1,19 +1,18 @@
-// Saves the last story when the page is left, so that it can be opened again in the same tab.
+// Saves the recent sessions when the page is left, so that they can be opened again in the same tab.
 
 import { readStory, writeShort } from "../story/lines.js";
-import type { Playground, StoryPosition } from "./controller.js";
+import { MAX_RECENT, type Playground, type StoryPosition } from "./controller.js";
 
 const KEY = "playground";
 
 export function persistStories(playground: Playground): void {
-  const known = read();
-  if (known !== undefined) playground.addRecent(known);
+  for (const story of readSaved().toReversed()) playground.addRecent(story);
   const write = () => {
-    const story = playground.unsaved ?? playground.recent[0];
-    if (story === undefined) return;
-    const { title = "", at, steps } = story;
+    const { unsaved, recent } = playground;
+    const stories = unsaved === undefined ? recent : [unsaved, ...recent].slice(0, MAX_RECENT);
+    const saved = stories.map(({ title = "", at, steps }) => [title, at, writeShort(steps)]);
     try {
-      sessionStorage.setItem(KEY, JSON.stringify([title, at, writeShort(steps)]));
+      sessionStorage.setItem(KEY, JSON.stringify(saved));
     } catch {
       // The storage is full or disabled.
     }
@@ -23,14 +22,19 @@ export function persistStories(playground: Playground): void {
   document.addEventListener("visibilitychange", write);
 }
 
-function read(): StoryPosition | undefined {
+/** Returns the most recent session first. */
+function readSaved(): readonly StoryPosition[] {
   try {
-    const kept: unknown = JSON.parse(sessionStorage.getItem(KEY) ?? "");
-    if (!Array.isArray(kept)) return undefined;
-    const [title, at, text]: readonly unknown[] = kept;
-    if (typeof title !== "string" || typeof at !== "number" || typeof text !== "string") return undefined;
-    return { title: title === "" ? undefined : title, at, steps: readStory(text, "the saved session") };
+    const saved: unknown = JSON.parse(sessionStorage.getItem(KEY) ?? "");
+    return Array.isArray(saved) ? saved.flatMap((story: unknown) => positionOf(story) ?? []) : [];
   } catch {
-    return undefined;
+    return [];
   }
+}
+
+function positionOf(saved: unknown): StoryPosition | undefined {
+  if (!Array.isArray(saved)) return undefined;
+  const [title, at, text]: readonly unknown[] = saved;
+  if (typeof title !== "string" || typeof at !== "number" || typeof text !== "string") return undefined;
+  return { title: title === "" ? undefined : title, at, steps: readStory(text, "the saved session") };
 }

@@ -39,14 +39,21 @@ export class Arguments {
     return this.#plain((word) => !isNumber(word));
   }
 
+  /** The first such word. */
+  get word(): string | undefined {
+    return this.#plain((word) => !isNumber(word), 1)[0];
+  }
+
   has(word: string): boolean {
     return this.#plain((given) => given === word).length > 0;
   }
 
   /** Everything after the node number, including other numbers and `x=1`. This is the text of a proposal or a read. */
   get text(): string {
+    const [node = "", ...words] = this.#args.map(writtenArg);
+    if (!isNumber(node)) throw new Error(`the node id must come before "${node}"`);
     for (const arg of this.#args) this.#used.add(arg);
-    return this.#args.slice(1).map(writtenArg).join(" ");
+    return words.join(" ");
   }
 
   #plain(isWanted: (word: string) => boolean, most = Number.POSITIVE_INFINITY): string[] {
@@ -69,12 +76,15 @@ export class Arguments {
 
   #values(key: string): readonly string[] {
     const given = this.#args.filter((arg) => arg.key === key && arg.values.length > 0);
+    if (given.length > 1) throw new Error(`${key} is given more than once`);
     for (const arg of given) this.#used.add(arg);
     return given[0]?.values ?? [];
   }
 
   value(key: string): string | undefined {
-    return this.#values(key)[0];
+    const values = this.#values(key);
+    if (values.length > 1) throw new Error(`${key} takes one value, not ${values.length}`);
+    return values[0];
   }
 
   /** Parses a list of ids, such as `learners=4`, `learners=(4 5)` or `learners=(4, 5)`. */

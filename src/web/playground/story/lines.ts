@@ -10,7 +10,7 @@ import {
   parseCommand,
   writtenArg,
 } from "./cases.js";
-import { parseTranscript, transcribe } from "./transcript.js";
+import { isOutput, SEPARATOR, transcribe } from "./transcript.js";
 
 export interface Line {
   /** The command as written in a story. */
@@ -28,18 +28,20 @@ type Written = Pick<DatadrivenCase, "command" | "args" | "comment" | "line">;
  * @throws DatadrivenSyntaxError if the text is not a story
  */
 export function readStory(text: string, name: string): Line[] {
-  const isTranscript = /^----\s*$/m.test(text);
-  const written = isTranscript ? parseTranscript(text, name) : parseCommands(text, name);
+  const written = parseCommands(text, name);
   if (written.length === 0) throw new DatadrivenSyntaxError(`${name} has no commands`);
   return written.flatMap((current) => linesOf(current, `${name}:${current.line}`));
 }
 
-/** Parses the short form, which has only comments and one command per line. */
+/** Skips the output of a transcript. Any other line is a comment or a command, even if it stands directly below output. */
 function parseCommands(text: string, name: string): readonly Written[] {
   const commands: Written[] = [];
   let comment: string[] = [];
+  let isTranscript = false;
   for (const [at, line] of text.split(/\r?\n/).entries()) {
     const words = line.trim();
+    isTranscript ||= words === SEPARATOR;
+    if (isTranscript && (words === SEPARATOR || isOutput(words))) continue;
     if (words.startsWith("#")) comment.push(words.slice(1).trim());
     if (words === "" || words.startsWith("#")) continue;
     const command = parseCommand(words, `${name}:${at + 1}`);

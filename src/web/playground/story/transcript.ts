@@ -4,10 +4,19 @@ import { type DatadrivenCase, DatadrivenSyntaxError, parseCases } from "./cases.
 import { Stage } from "./stage.js";
 import { runVerb } from "./verbs.js";
 
-const SEPARATOR = "----";
+export const SEPARATOR = "----";
+
+/** How the lines of output begin, apart from `ok`. No command begins like this. */
+const OUTPUT =
+  /^(\d|dropped: |appended at |nothing to |voters=|Ready \d|soft state: |send (now|when durable): |store (\[|term=|snapshot)|read "|apply \[)/;
+
+/** Returns whether a command can print this line, which is given without its indentation. */
+export function isOutput(line: string): boolean {
+  return line === "ok" || OUTPUT.test(line);
+}
 
 /** @throws DatadrivenSyntaxError if the text is not a transcript */
-export function parseTranscript(text: string, name: string): readonly DatadrivenCase[] {
+function parseTranscript(text: string, name: string): readonly DatadrivenCase[] {
   const cases = parseCases(text, name);
   for (const { command, input, line } of cases) {
     // Story commands take no input, so any input is really the next command, after a missing separator.

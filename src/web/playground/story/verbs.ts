@@ -36,6 +36,11 @@ function chosen(stage: Stage, command: Arguments): (flight: Flight) => boolean {
   if (type !== undefined && !(type in MessageType)) throw new Error(`there is no message type ${type}`);
   const from = command.number("from");
   const nth = command.number("nth");
+  if (nth === 0) throw new Error("nth must be at least 1");
+  // A leader also sends to a member that was added but never started.
+  const addressed = new Set(stage.flights.map(({ message }) => message.to));
+  for (const id of to) if (!addressed.has(id)) stage.machine(id);
+  if (from !== undefined) stage.machine(BigInt(from));
   const fitting = stage.flights.filter(
     ({ message }) =>
       to.includes(message.to) &&
@@ -100,7 +105,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
   sync: (stage, command) => stage.sync(command.node, command.number("up-to")),
   /** `disk 2 slow` makes the disk complete writes only on `sync`. `disk 2 instant` restores the default. */
   disk: (stage, command) => {
-    const [speed] = command.words;
+    const speed = command.word;
     if (speed !== "slow" && speed !== "instant") throw new Error("a disk must be slow or instant");
     stage.machine(command.node).isDiskSlow = speed === "slow";
     if (speed === "instant") stage.sync(command.node);

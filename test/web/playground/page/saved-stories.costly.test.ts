@@ -38,18 +38,21 @@ test.each(["leave", "hide"] as const)("a story can be reopened after a reload: %
   first.playground.goTo(2);
   first[end]();
   const second = load();
-  expect(second.recent).toEqual([["a story", 2, 3]]);
-  // A story that is only opened does not replace the saved one.
+  const edited = ["a story", 2, 3];
+  const original = ["a story", 2, 6];
+  expect(second.recent).toEqual([edited, original]);
+  // A story that is only opened does not join the saved ones.
   second.playground.open(STORY, undefined);
   second[end]();
-  expect(load().recent).toEqual([["a story", 2, 3]]);
+  expect(load().recent).toEqual([edited, original]);
   second.playground.do("run");
   second[end]();
-  expect(load().recent).toEqual([[undefined, 7, 7]]);
+  expect(load().recent).toEqual([[undefined, 7, 7], edited, original]);
 });
 
 test("tolerates invalid or unavailable session storage", () => {
-  for (const text of ["", "{", "7", "[]", '["t","1","run"]', '["t",1,7]', '["t",1,""]', '["t",1,"run ("]']) {
+  const stories = ["7", "[]", '["t","1","run"]', '["t",1,7]', '["t",1,""]', '["t",1,"run ("]'];
+  for (const text of ["", "{", "7", ...stories.map((story) => `[${story}]`)]) {
     sessionStorage.setItem("playground", text);
     expect(load().recent).toEqual([]);
   }

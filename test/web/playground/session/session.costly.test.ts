@@ -83,6 +83,12 @@ describe("hand-written stories", () => {
     expect(writeShort(readStory(written, "again"))).toBe(writeShort(readStory(BY_HAND, "by hand")));
   });
 
+  test("a command without a separator plays, but is refused in a test file", () => {
+    const text = "cluster 1\n----\nok\n\nrun\ncrash 1\n----\nok\n";
+    expect(writeShort(readStory(text, "by hand"))).toBe("cluster 1\nrun ticks=1\ncrash 1\n");
+    expect(() => transcribe(text, "by hand")).toThrow('by hand:5: "run" has no ---- in the line after it');
+  });
+
   test("commands can be indented, and lines can end in CRLF", () => {
     const text = "cluster 1 2 3\r\n  automatic\r\n\t# Time.\r\n  run ticks=2\r\n";
     expect(readStory(text, "by hand")).toMatchObject([
@@ -100,7 +106,7 @@ describe("hand-written stories", () => {
     ["cluster 1 2 3\nrun\ntransfer 1 to=(2", 'by hand:3: cannot read the argument at "to=(2"'],
     ["cluster 1 2 3\nrun tick=5", "by hand:2: run has no option tick"],
     ["cluster 1 2 3\nrun 5", 'by hand:2: run does not accept "5"'],
-    ["cluster 1\n----\nok\n\nrun\ncrash 1\n----\nok\n", 'by hand:5: "run" has no ---- in the line after it'],
+    ["cluster 1\n----\nok\n  crsh 1\n", 'by hand:4: there is no command "crsh"'],
     ["# To be written.\n", "by hand has no commands"],
   ])("an error names its line: %j", (text, why) => {
     expect(() => Session.of(readStory(text, "by hand"))).toThrow(why);

@@ -30,6 +30,10 @@ describe("messages", () => {
     expect(play.do("log 2")).toBe('2: 2/2 (empty), 3/2 "a", 4/2 "b"');
   });
 
+  test("a message to a member that was never started can be selected", () => {
+    expect(new Play("change 1 l9", "deliver", "deliver").do("drop 9")).toContain("1→9");
+  });
+
   test("messages can be dropped, duplicated and held", () => {
     const play = new Play("propose 1 a", "drop 3", "duplicate 2", "hold 2 nth=1");
     expect(play.wire).toEqual(["1→2", "1→2"]);
@@ -116,6 +120,14 @@ describe("refused commands", () => {
     ["compact 1 up-to=9", "node 1 has only applied entries up to 2"],
     ["isolate 9", "there is no node 9"],
     ["partition 2 9", "there is no node 9"],
+    ["deliver 9", "there is no node 9"],
+    ["drop 1 from=9", "there is no node 9"],
+    ["hold nth=0", "nth must be at least 1"],
+    ["propose hello 1", 'the node id must come before "hello"'],
+    ["read r1 1", 'the node id must come before "r1"'],
+    ["disk 1 slow fast", 'disk does not accept "fast"'],
+    ["run ticks=1 ticks=2", "ticks is given more than once"],
+    ["transfer 1 to=(2, 3)", "to takes one value, not 2"],
   ])("%s: %s", (command, why) => {
     expect(() => new Play(command)).toThrow(why);
   });
