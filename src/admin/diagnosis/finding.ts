@@ -16,6 +16,8 @@ export interface Finding {
   readonly check: string;
   /** The thing that was checked, such as `node 2`, `cluster` or a folder. */
   readonly subject: string;
+  /** All groups of the subject, which names only the first few. */
+  readonly groups?: readonly bigint[];
   /** A sentence without a full stop. */
   readonly says: string;
   /** The recommended action, as a clause without a full stop. Always set unless the severity is `ok`. */
@@ -26,21 +28,24 @@ export interface Finding {
   readonly passes?: true;
 }
 
+export type Subject = string | Required<Pick<Finding, "subject" | "groups">>;
+
 export function ok(check: string, subject: string, says: string): Finding {
   return { severity: "ok", check, subject, says };
 }
 
-export function warning(check: string, subject: string, says: string, remedy: Remedy): Finding {
-  return { severity: "warning", check, subject, says, advice: adviceOf(remedy), remedy };
+export function warning(check: string, subject: Subject, says: string, remedy: Remedy): Finding {
+  const about = typeof subject === "string" ? { subject } : subject;
+  return { severity: "warning", check, ...about, says, advice: adviceOf(remedy), remedy };
 }
 
 /** Creates a transient warning; see `Finding.passes`. */
-export function passing(check: string, subject: string, says: string, remedy: Remedy): Finding {
+export function passing(check: string, subject: Subject, says: string, remedy: Remedy): Finding {
   return { ...warning(check, subject, says, remedy), passes: true };
 }
 
-export function problem(check: string, subject: string, says: string, remedy: Remedy): Finding {
-  return { severity: "problem", check, subject, says, advice: adviceOf(remedy), remedy };
+export function problem(check: string, subject: Subject, says: string, remedy: Remedy): Finding {
+  return { ...warning(check, subject, says, remedy), severity: "problem" };
 }
 
 /** Says that every one of `count` nodes or members responds. */

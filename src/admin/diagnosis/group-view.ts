@@ -1,12 +1,15 @@
 // Combines the reports of a group's replicas into one view, and names groups in findings.
 
+import { create } from "@bufbuild/protobuf";
 import {
   type GroupReport,
   GroupState,
   type Member,
   type ProcessDirectory,
   type ProcessReport,
+  ProcessReportSchema,
 } from "../../gen/service_pb.js";
+import type { Subject } from "./finding.js";
 import { allVoters, countVoters, type Voters } from "./majority.js";
 
 export interface HostFacts {
@@ -33,6 +36,13 @@ export interface GroupView extends Voters {
 }
 
 const SHOWN_IDS = 3;
+
+/** Marks a process that did not list its groups in time, so that it does not appear to have none. */
+export function withoutLate(report: ProcessReport, late: ReadonlySet<bigint>): ProcessReport {
+  if (report.metrics === undefined || !late.has(report.id)) return report;
+  const { id, address } = report;
+  return create(ProcessReportSchema, { id, address, problem: "it did not list its groups in time" });
+}
 
 export function viewsOf(reports: readonly GroupReport[]): GroupView[] {
   return [...Map.groupBy(reports, ({ id }) => id).values()].map(viewOf);
@@ -94,8 +104,9 @@ export function groupsNamed(ids: readonly bigint[]): string {
 }
 
 /** Names each group once, however many reports there are of it. */
-export function named(groups: readonly { readonly id: bigint }[]): string {
-  return groupsNamed([...new Set(groups.map(({ id }) => id))]);
+export function named(groups: readonly { readonly id: bigint }[]): Subject {
+  const ids = [...new Set(groups.map(({ id }) => id))];
+  return { subject: groupsNamed(ids), groups: ids };
 }
 
 /** Formats ids as `7, 8, 9 and 997 more`. */

@@ -7,67 +7,15 @@ import { checkPlacement } from "../../../src/admin/diagnosis/check-placement.js"
 import type { HostFacts } from "../../../src/admin/diagnosis/group-view.js";
 import { hostJson, hostTable } from "../../../src/cli/groups/show-host.js";
 import {
-  type GroupReport,
-  GroupReportSchema,
   GroupState,
   MetricsResponseSchema,
   ProcessDirectorySchema,
-  type ProcessReport,
   ProcessReportSchema,
   ProcessState,
   StateAgreementSchema,
 } from "../../../src/gen/service_pb.js";
 import { complaintsOf, expectKnownCommands } from "../advice.js";
-
-const NODES = [1n, 2n, 3n];
-
-type Said = Partial<Omit<GroupReport, "id" | "processId" | "$typeName">>;
-
-interface Facts {
-  readonly groups?: number;
-  /** Overrides a member's healthy report. Returns null if the member is missing. */
-  readonly member?: (group: bigint, node: bigint) => Said | null;
-  readonly silent?: readonly bigint[];
-  readonly outOfSpace?: readonly bigint[];
-  /** Overrides the fields that all processes otherwise share. */
-  readonly process?: (node: bigint) => { readonly version?: string; readonly clockAheadMs?: bigint };
-}
-
-/** Builds groups 1 to `groups`, each with a member on every node. Leaders are assigned round-robin. */
-function facts({
-  groups = 30,
-  member = () => ({}),
-  silent = [],
-  outOfSpace = [],
-  process = () => ({}),
-}: Facts): HostFacts {
-  const ids = Array.from({ length: groups }, (_, at) => BigInt(at + 1));
-  const reports = ids.flatMap((id) =>
-    NODES.filter((node) => !silent.includes(node)).flatMap((processId) => {
-      const said = member(id, processId);
-      if (said === null) return [];
-      const leaderId = NODES[Number(id) % NODES.length] ?? 0n;
-      const common = { id, processId, leaderId, voters: [...NODES], state: GroupState.RUNNING };
-      return create(GroupReportSchema, { ...common, ...said });
-    }),
-  );
-  const processes = NODES.map((id): ProcessReport => {
-    const common = { id, address: `h:${id}` };
-    if (silent.includes(id))
-      return create(ProcessReportSchema, { ...common, problem: "connect ECONNREFUSED" });
-    const own = reports.filter(({ processId }) => processId === id);
-    const counts = { running: own.length, led: own.filter(({ leaderId }) => leaderId === id).length };
-    const { version = "1.0.0", clockAheadMs = 0n } = process(id);
-    const metrics = create(MetricsResponseSchema, {
-      id,
-      clusterId: "broker",
-      version,
-      outOfSpace: outOfSpace.includes(id),
-    });
-    return create(ProcessReportSchema, { ...common, metrics, groups: counts, clockAheadMs });
-  });
-  return { processes, groups: reports };
-}
+import { type Facts, facts, NODES, type Said } from "./host-facts.js";
 
 /** `passing` marks a transient warning that `doctor --wait-ms` waits for. */
 function complaints(given: HostFacts): string[] {
@@ -268,6 +216,27 @@ describe("doctor with many groups", () => {
       ],
     ],
     [
+      "tells a majority that is opening from one that is lost",
+      { groups: 2, member: (id, node) => (node === 1n ? { leaderId: 0n } : id === 1n ? opening : null) },
+      [
+        "problem members group 2: node 2 is a member, and does not have it",
+        "problem members group 2: node 3 is a member, and does not have it",
+        "passing opening group 1: node 2 has not opened it yet",
+        "passing opening group 1: node 3 has not opened it yet",
+        "problem quorum group 1: writes wait for voters that are still opening",
+        "problem quorum group 2: 1 of 3 voters run, 2 are needed",
+      ],
+    ],
+    [
+      "does not speak of the next failure if too few voters are ready already",
+      { groups: 1, member: (_, node) => (node === 2n ? {} : { leaderId: 0n }) },
+      [
+        "warning quorum group 1: 1 of 3 voters are ready, 2 are needed: writes may have to wait for the others",
+        "passing leader group 1: node 1 knows no leader",
+        "passing leader group 1: node 3 knows no leader",
+      ],
+    ],
+    [
       "reports unopened groups when all nodes are starting and no members are known",
       { groups: 1, member: () => opening },
       [1, 2, 3].map((node) => `passing opening group 1: node ${node} has not opened it yet`),
@@ -378,6 +347,12 @@ test.each<[string, Facts, string, RegExp]>([
     { silent: [2n, 3n] },
     "quorum",
     /start nodes 2, 3;.*give up the writes.*recover FOLDER --lost 2,3 /,
+  ],
+  [
+    "a majority that is opening while another node is silent",
+    { silent: [3n], member: (_, node) => (node === 2n ? opening : { leaderId: 0n }) },
+    "quorum",
+    /^[^;]* for it to finish before you stop a node$/,
   ],
   [
     "a damaged replica",
