@@ -11,28 +11,56 @@ export interface KeySearch {
 }
 
 const INTEGER = /^-?\d+$/;
+const BRACKETS = /^\[(.*)\]$/s;
+const SINGLE_QUOTES = /^'(.*)'$/s;
+/** An element of a tuple ends at the next comma that is not in quotes. */
+const ELEMENT = /\s*(?:"(?:\\.|[^"\\])*"|'[^']*')\s*(?=,|$)|[^,]+/gs;
 
 export function searchKey(table: RecordTable, text: string): KeySearch {
-  const parsed = parseKey(text);
-  const parts = [parsed, ...(INTEGER.test(text) ? [BigInt(text)] : []), text];
+  const trimmed = text.trim();
+  const elements = (trimmed.replace(BRACKETS, "$1").match(ELEMENT) ?? []).map((element) => element.trim());
+  // A key may itself contain spaces, commas or brackets, so the text as it stands goes first.
+  const whole = [...readingsOf(text), ...readingsOf(trimmed)];
+  const found =
+    whole.find((key) => exists(table, key)) ??
+    findTuple(table, [], elements) ??
+    whole.map((element) => [element]).find((key) => exists(table, key));
+  if (found !== undefined) return { start: found, isFound: true };
   const [[sample] = []] = table.range({ limit: 1 });
-  const typed = withTypeOf(sample, parsed, text);
-  // A table may mix types, so the first row does not decide alone.
-  const readings = [parsed, typed, ...parts, ...parts.map((part) => [part])].filter(isKey);
-  const found = readings.find((key) => exists(table, key));
-  return { start: found ?? [typed, parsed].find(isKey) ?? text, isFound: found !== undefined };
+  const typed = Array.isArray(sample)
+    ? elements.map((element, at) => withTypeOf(sample[at], element))
+    : withTypeOf(sample, trimmed);
+  return { start: [typed, ...whole].find(isKey) ?? text, isFound: false };
 }
 
-/** Converts a typed value to the type of the key `sample`, as far as that is possible. */
-function withTypeOf(sample: unknown, parsed: unknown, text: string): unknown {
-  if (Array.isArray(sample)) {
-    if (!Array.isArray(parsed)) return [withTypeOf(sample[0], parsed, text)];
-    return parsed.map((part, at) => withTypeOf(sample[at], part, String(part)));
+/** Returns the values that a text can stand for, the literal one first. */
+function readingsOf(text: string): unknown[] {
+  const parsed = SINGLE_QUOTES.exec(text)?.[1] ?? parseKey(text);
+  if (!INTEGER.test(text)) return [parsed, text];
+  // A number rounds a long integer, and may then be the key of another row.
+  return Number.isSafeInteger(parsed) ? [parsed, BigInt(text), text] : [BigInt(text), parsed, text];
+}
+
+/** A table may mix types, so each element is tried in each of its readings. */
+function findTuple(
+  table: RecordTable,
+  prefix: readonly unknown[],
+  [element, ...rest]: readonly string[],
+): unknown[] | undefined {
+  if (element === undefined) return undefined;
+  for (const reading of new Set(readingsOf(element))) {
+    const key = [...prefix, reading];
+    if (!exists(table, key)) continue;
+    const found = rest.length === 0 ? key : findTuple(table, key, rest);
+    if (found !== undefined) return found;
   }
-  // Quotes ask for a string.
-  if (typeof parsed === "string") return parsed;
-  if (typeof sample === "string") return text;
-  return typeof sample === "bigint" && INTEGER.test(text) ? BigInt(text) : parsed;
+  return undefined;
+}
+
+/** Prefers the reading that has the type of `sample`. */
+function withTypeOf(sample: unknown, text: string): unknown {
+  const readings = readingsOf(text);
+  return readings.find((reading) => typeof reading === typeof sample) ?? readings[0];
 }
 
 function isKey(value: unknown): boolean {
@@ -46,5 +74,6 @@ function isKey(value: unknown): boolean {
 
 /** A tuple also matches the keys that begin with its elements. */
 function exists(table: RecordTable, key: unknown): boolean {
+  if (!isKey(key)) return false;
   return Array.isArray(key) ? [...table.range({ prefix: key, limit: 1 })].length > 0 : table.has(key);
 }

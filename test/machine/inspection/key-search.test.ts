@@ -21,6 +21,11 @@ const TUPLES = [
   ["topic-5", 1n],
 ];
 
+const LONG = [
+  ["ada", 1234567890123456789n],
+  ["ada", 1234567890123456800n],
+];
+
 test.each([
   [DIGITS, "11659", '"11659"', false],
   [DIGITS, '"11659"', '"11659"', false],
@@ -36,6 +41,17 @@ test.each([
   [TUPLES, "7", '["7",1n]', false],
   [TUPLES, '["topic-3",2]', '["topic-3",2n]', false],
   [TUPLES, "topic-4", '["topic-5",1n]', true],
+  [TUPLES, "['topic-3', 2]", '["topic-3",2n]', false],
+  [TUPLES, "topic-3,2", '["topic-3",2n]', false],
+  [TUPLES, ' ["topic-3",2n] ', '["topic-3",2n]', false],
+  [TUPLES, "topic-3,3", '["topic-5",1n]', true],
+  [LONG, '["ada",1234567890123456789]', '["ada",1234567890123456789n]', false],
+  [LONG, '["ada",1234567890123456790]', '["ada",1234567890123456800n]', true],
+  [[["a", 1], ...LONG], "ada, 1234567890123456789", '["ada",1234567890123456789n]', false],
+  [[["a"], ["a,b", 1]], "a,b", '["a,b",1]', false],
+  [[["a"], ["a,b", 1]], "'a,b',1", '["a,b",1]', false],
+  [["a", "b"], "b ", "b", false],
+  [["b", "b "], "b ", '"b "', false],
   [[1, 7, "7"], "7", "7", false],
   [[1, 7, "7"], '"7"', '"7"', false],
   [[1, "7"], "7", '"7"', false],
