@@ -8,6 +8,7 @@ import { GroupsConsole } from "./groups/groups-console.js";
 import { dropDrafts } from "./keys/drafts.js";
 import { Login } from "./login.js";
 import { pause } from "./parts/use-polled.js";
+import { takeLoginRequest } from "./router.js";
 import {
   forgetToken,
   isUnauthenticated,
@@ -45,6 +46,7 @@ export function App() {
       loginAttempt.current?.abort();
       loginAttempt.current = new AbortController();
       const { signal } = loginAttempt.current;
+      const wantsLogin = takeLoginRequest();
       try {
         const rights = rightsOf(await access.whoAmI({}, { signal }));
         // Keep the drafts only if the same user logs in again.
@@ -58,7 +60,7 @@ export function App() {
         if (isWrongToken) {
           forgetToken();
           setSession({ kind: "loggedOut", why: NOT_THE_LOCAL_TOKEN });
-        } else if (rights.canLogIn && !seesPages) askForToken();
+        } else if (rights.canLogIn && (wantsLogin || !seesPages)) askForToken();
         else setSession({ kind: "loggedIn", rights });
       } catch (error) {
         if (signal.aborted) return;

@@ -7,6 +7,7 @@ import { KeysPage } from "./keys/keys-page.js";
 import { useIsStale } from "./keys/read-fresh.js";
 import { LeasesPage } from "./leases/leases-page.js";
 import { OperatePage } from "./operate/operate-page.js";
+import { ClosedPage } from "./parts/closed-page.js";
 import { LostNode } from "./parts/lost-node.js";
 import { linkTo, useRoute } from "./router.js";
 import type { Rights } from "./session.js";
@@ -15,11 +16,15 @@ import { StateBrowser } from "./state/state-browser.js";
 /** The node marks its HTML page if it runs an application's state machine. */
 const HAS_STORE = document.documentElement.dataset["embedded"] === undefined;
 
+const STORE_PAGES: readonly Page[] = [
+  { path: "keys", name: "Keys", isOpen: ({ seesKeys }) => seesKeys },
+  { path: "leases", name: "Leases and locks", isOpen: ({ seesLeases }) => seesLeases },
+];
+const STATE_PAGE: Page = { path: "state", name: "State", isOpen: ({ seesState }) => seesState };
+
 const PAGES: readonly Page[] = [
   { path: "cluster", name: "Cluster", isOpen: ({ seesCluster }) => seesCluster },
-  { path: "keys", name: "Keys", isOpen: ({ seesKeys }) => HAS_STORE && seesKeys },
-  { path: "leases", name: "Leases and locks", isOpen: ({ seesLeases }) => HAS_STORE && seesLeases },
-  { path: "state", name: "State", isOpen: ({ seesState }) => !HAS_STORE && seesState },
+  ...(HAS_STORE ? STORE_PAGES : [STATE_PAGE]),
   { path: "operate", name: "Operate", isOpen: ({ operates }) => operates },
 ];
 
@@ -36,6 +41,7 @@ export function ClusterConsole(session: ConsoleProps) {
   const isStale = useIsStale();
   const pages = PAGES.filter(({ isOpen }) => isOpen(rights));
   const page = pages.find(({ path }) => path === route.page) ?? pages[0];
+  const closed = PAGES.find(({ path, isOpen }) => path === route.page && !isOpen(rights));
   const clusterId = cluster.response?.nodes.find(({ metrics }) => metrics)?.metrics?.clusterId;
   return (
     <Frame {...session} pages={pages} page={page} clusterId={clusterId}>
@@ -44,6 +50,7 @@ export function ClusterConsole(session: ConsoleProps) {
           This token has no access here: it needs the role {HAS_STORE && "client, "}metrics or admin.
         </p>
       )}
+      {page !== undefined && closed !== undefined && <ClosedPage name={closed.name} {...session} />}
       <LostNode
         polled={cluster}
         reports={cluster.response}

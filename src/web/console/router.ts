@@ -10,6 +10,16 @@ export interface Route {
   readonly segments: readonly string[];
 }
 
+/** A link with this query opens the login form, even if guests may see its page. */
+export const LOGIN_QUERY = "?login";
+
+/** Returns whether the URL asks for the login form, and removes that request from it. */
+export function takeLoginRequest(): boolean {
+  if (location.search !== LOGIN_QUERY) return false;
+  history.replaceState(null, "", location.pathname + location.hash);
+  return true;
+}
+
 function read(hash: string): Route {
   const [, page = "", rest = ""] = /^#\/([^/]*)\/?(.*)$/s.exec(hash) ?? [];
   return { page, rest: decode(rest), segments: rest === "" ? [] : rest.split("/").map(decode) };

@@ -39,7 +39,7 @@ describe.runIf(hasBrowser)("the keys page", () => {
     await client.set("config/shop", "from another client\r\n");
     await page.keyboard.type("mine");
     await button(page, "Save").press("Enter");
-    await page.getByText("Another client has changed or deleted this key").waitFor();
+    await page.getByText("Another client has changed this key").waitFor();
     expect((await client.get("config/shop"))?.text).toBe("from another client\r\n");
     await button(page, "Cancel").press("Enter");
     await value("from another client").waitFor();
@@ -61,6 +61,30 @@ describe.runIf(hasBrowser)("the keys page", () => {
     await page.getByRole("dialog").getByRole("button", { name: "Delete" }).press("Enter");
     await page.getByText("The store is empty.").waitFor();
     expect(await client.get("config/shop")).toBeUndefined();
+  });
+
+  test("drops a deleted key from the search and the view, and blames no client for a lease that has ended", async () => {
+    await client.set("fleeting/plain", "one");
+    const lease = await client.grantLease({ ttlMs: 600_000 });
+    await client.set("fleeting/leased", "two", { leaseId: lease.id });
+    const page = await open(url(1n, "keys"));
+    await page.getByLabel("Search keys").fill("fleeting");
+    await link(page, "fleeting/plain").click();
+    await page.locator("pre").getByText("one").waitFor();
+    await client.set("fleeting/plain", "newer");
+    await page.getByText("This key has been written again.").waitFor();
+    await client.delete("fleeting/plain");
+    await page.getByText("There is no such key.").waitFor();
+    await page.getByText("1 key found").waitFor();
+    expect([await link(page, "fleeting/plain").count(), await button(page, "Edit").count()]).toEqual([0, 0]);
+
+    await link(page, "fleeting/leased").click();
+    await button(page, "Edit").click();
+    await page.getByRole("textbox", { name: "Value" }).fill("mine");
+    await lease.revoke();
+    await button(page, "Save").click();
+    await page.getByText("The lease of this key has ended").waitFor();
+    await button(page, "Cancel").click();
   });
 
   test("renders markup in keys and values as text", async () => {

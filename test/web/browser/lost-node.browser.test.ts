@@ -5,6 +5,7 @@ import { readLocalToken } from "../../../src/server/security/local-token.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { expose, shop } from "../../client/database/shop.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { clientOf } from "../../support/client.js";
 import { startCluster } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
@@ -65,12 +66,13 @@ test.runIf(hasBrowser)(
     const [first, second] = replicas.map(({ httpAddress }) => `http://127.0.0.1:${httpAddress?.port}/`);
     const [guest, operator] = await Promise.all([open(`${first}#/cluster`), open(`${first}#/state/secrets`)]);
     const logIn = async () => {
-      await operator.getByRole("button", { name: "Log in" }).click();
       await operator.getByLabel("Token").fill(readLocalToken() ?? "");
       await operator.getByLabel("Token").press("Enter");
       await operator.getByText("for operators").waitFor();
     };
     await guest.getByRole("row", { name: "Node 2" }).getByText("database").waitFor();
+    await operator.getByText("This link leads to “State”. Log in to see it.").waitFor();
+    await operator.getByRole("button", { name: "Enter a token" }).click();
     await logIn();
     // The title shows that the page has a report of the nodes.
     await expect.poll(() => operator.title()).not.toContain("placement center");
@@ -78,7 +80,27 @@ test.runIf(hasBrowser)(
     await replica.close();
     await guest.waitForURL(`${second}#/cluster`);
     await operator.getByRole("link", { name: "node 2" }).click();
-    await operator.waitForURL(`${second}#/state/secrets`);
+    await operator.getByRole("heading", { name: "Log in" }).waitFor();
+    expect(operator.url()).toBe(`${second}#/state/secrets`);
     await logIn();
   },
 );
+
+test.runIf(hasBrowser)("the page names a forgotten draft, and then moves past a frozen node", async () => {
+  const { cluster, url } = await startConsoles(onTestFinished);
+  await clientOf(cluster.endpoints).set("note", "saved");
+  const page = await open(url(1n, "keys/note"));
+  await page.getByRole("button", { name: "Edit" }).click();
+  await page.getByRole("textbox", { name: "Value" }).fill("unsaved");
+  await page.getByRole("link", { name: "Cluster" }).click();
+  await page
+    .getByRole("row", { name: "Node 3" })
+    .getByText(/leader|follower/)
+    .waitFor();
+  // Node 2 stays in the last report, and never responds to this browser.
+  await page.route(`${new URL(url(2n)).origin}/**`, () => {});
+  await cluster.stopNode(1n);
+  await page.getByRole("link", { name: "the unsaved edit of note" }).click();
+  await page.getByRole("button", { name: "Cancel" }).click();
+  await page.waitForURL(url(3n, "keys/note"));
+});

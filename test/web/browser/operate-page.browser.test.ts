@@ -82,3 +82,17 @@ test.runIf(hasBrowser)(
     await expect.poll(async () => (await done.boundingBox())?.y ?? -1).toBeGreaterThan(0);
   },
 );
+
+test.runIf(hasBrowser)("the notice of a transfer ends when the new leader stops", async () => {
+  const { cluster, url } = await startConsoles(onTestFinished);
+  const serving = await cluster.leader();
+  const next = (await cluster.follower()).node.id;
+  const page = await open(url(serving, "operate"));
+  await page.getByRole("button", { name: "Transfer" }).click();
+  await page.getByRole("dialog").getByRole("combobox").selectOption(`${next}`);
+  await page.getByRole("dialog").getByRole("button", { name: "Transfer" }).click();
+  const notice = page.getByText(`Leadership was transferred to node ${next}.`);
+  await notice.waitFor();
+  await cluster.stopNode(next);
+  await notice.waitFor({ state: "detached" });
+});

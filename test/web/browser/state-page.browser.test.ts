@@ -53,15 +53,17 @@ test.runIf(hasBrowser)("the search finds keys of each type, and a row leads back
       digits: table<string, number>(),
       bigints: table<bigint, number>(),
       tuples: table<[string, number], number>(),
+      orders: table<[string, bigint], number>(),
     },
     commands: {
       fill: {
         input: z.number(),
-        apply: ({ digits, bigints, tuples }, rows) => {
+        apply: ({ digits, bigints, tuples, orders }, rows) => {
           for (let at = 0; at < rows; at += 1) {
             digits.put(`${11_500 + at}`, at);
             bigints.put(BigInt(at), at);
             tuples.put([`topic-${at % 5}`, at], at);
+            orders.put(["ada", 1234567890123456700n + BigInt(at)], at);
           }
         },
       },
@@ -81,6 +83,9 @@ test.runIf(hasBrowser)("the search finds keys of each type, and a row leads back
   for (const [name, typed, key] of [
     ["digits", "11659", '"11659"'],
     ["tuples", "topic-3", '["topic-3",3]'],
+    ["tuples", "['topic-3',13]", '["topic-3",13]'],
+    ["tuples", " topic-3,13 ", '["topic-3",13]'],
+    ["orders", '["ada",1234567890123456789]', '["ada",1234567890123456789n]'],
     ["bigints", "237", "237n"],
   ] as const) {
     await link("State").first().click();
@@ -91,6 +96,10 @@ test.runIf(hasBrowser)("the search finds keys of each type, and a row leads back
   }
   await search("x".repeat(2_000));
   await page.locator(".notice.bad").waitFor();
+  await search("300");
+  await page.getByText("Type a key as the table shows it").waitFor();
+  await page.getByRole("searchbox").fill("");
+  await firstKey("0n");
   await search("-1");
   await page.getByText("There is no such key.").waitFor();
 

@@ -64,6 +64,7 @@ async function loseNode(page: ConsolePage): Promise<void> {
 
 const links = () => all(".trouble a").map((link) => link.getAttribute("href"));
 const BOTH = ["http://two:8001/#/cluster", "http://three:8001/#/cluster"];
+const LOGINS = BOTH.map((link) => link.replace("#", "?login#"));
 
 test.each([
   ["is the node's own", reports(), BOTH, BOTH.slice(0, 1)],
@@ -93,14 +94,14 @@ test.each([
 );
 
 test.each([
-  ["has a token", () => sessionStorage.setItem("placement-center-token", "secret")],
-  ["reaches no other node", () => loadImages(() => Promise.reject(new Error("refused")))],
-  ["is offline", () => vi.stubGlobal("navigator", { onLine: false })],
-])("a page that %s only links the other consoles", async (_, prepare) => {
+  ["has a token", () => sessionStorage.setItem("placement-center-token", "secret"), LOGINS],
+  ["reaches no other node", () => loadImages(() => Promise.reject(new Error("refused"))), BOTH],
+  ["is offline", () => vi.stubGlobal("navigator", { onLine: false }), BOTH],
+])("a page that %s only links the other consoles", async (_, prepare, linked) => {
   const { page, moves } = await openCluster("#/cluster");
   prepare();
   await loseNode(page);
-  expect([links(), moves]).toEqual([BOTH, []]);
+  expect([links(), moves]).toEqual([linked, []]);
 });
 
 test("a page stays after one failed poll, and on a node that refuses it", async () => {
@@ -154,9 +155,9 @@ test("the page of many groups drops its verdict, and links the other consoles", 
   const { rightsOf } = await import("../../../src/web/console/session.js");
   const rights = rightsOf(create(WhoAmIResponseSchema, { roles: ["metrics"] }));
   page.show(h(GroupsConsole, { rights, onLogIn: vi.fn(), onLeave: vi.fn() }));
-  await page.says("none is unhealthy");
+  await page.says("No problems found");
   await loseNode(page);
   expect(links()).toEqual(BOTH);
   expect(page.text()).toContain("Node 1 this pageh:1no response");
-  expect(page.text()).not.toContain("none is unhealthy");
+  expect(page.text()).not.toContain("No problems found");
 });

@@ -4,13 +4,14 @@ import { tasksOfProcesses } from "../../../admin/diagnosis/database-tasks.js";
 import { host } from "../calls.js";
 import type { ConsoleProps } from "../cluster-console.js";
 import { Frame, type Page } from "../frame.js";
+import { ClosedPage } from "../parts/closed-page.js";
 import { DatabaseTasks } from "../parts/database-tasks.js";
 import { parseId } from "../parts/ids.js";
 import { LostNode } from "../parts/lost-node.js";
 import { usePolled } from "../parts/use-polled.js";
 import { useRoute } from "../router.js";
+import { GroupFindings } from "./group-findings.js";
 import { GroupPage } from "./group-page.js";
-import { GroupRisks } from "./group-risks.js";
 import { GroupSearch } from "./group-search.js";
 import { NodeCounts } from "./node-counts.js";
 import { OperationProgress } from "./operation-progress.js";
@@ -35,6 +36,7 @@ export function GroupsConsole(session: ConsoleProps) {
       {response !== undefined && (
         <div class={problem === undefined ? "stack" : "stack stale"}>
           <GroupSearch key={shown} shown={shown} />
+          {statePath.length > 0 && !session.rights.seesState && <ClosedPage name="State" {...session} />}
           {groupId !== undefined ? (
             <GroupPage
               key={shown}
@@ -46,7 +48,7 @@ export function GroupsConsole(session: ConsoleProps) {
           ) : (
             <>
               <OperationProgress response={response} />
-              {problem === undefined && <GroupRisks nodes={response} />}
+              {problem === undefined && <GroupFindings nodes={response} />}
               <UnhealthyGroups
                 led={response.processes.reduce((sum, { groups }) => sum + (groups?.led ?? 0), 0)}
                 isUnreachable={problem !== undefined}

@@ -1,6 +1,6 @@
 // The unhealthy groups, a page at a time.
 
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import type { GroupReport } from "../../../gen/service_pb.js";
 import { host } from "../calls.js";
 import { AsOf } from "../parts/as-of.js";
@@ -30,20 +30,24 @@ export function UnhealthyGroups({ led, isUnreachable }: UnhealthyGroupsProps) {
     [fromId],
   );
   const { response, problem } = polled;
+  const goBack = () => {
+    setFromId(before.at(-1) ?? 0n);
+    setBefore(before.slice(0, -1));
+  };
+  // A later page empties when its groups recover.
+  useEffect(() => {
+    if (fromId > 0n && response?.from === fromId && response.page.groups.length === 0) goBack();
+  }, [response]);
   if (response === undefined)
     return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
   const { page, from } = response;
   const groups = [...Map.groupBy(page.groups, ({ id }) => id)];
+  const leaders = <p class="muted">{count(led)} groups have a leader.</p>;
   if (groups.length === 0 && from === 0n) {
     if (isUnreachable) return null;
     if (problem !== undefined) return <AsOf polled={polled} />;
-    return (
-      <section class="panel findings">
-        <p class="all-well">
-          <strong class="verdict">{count(led)} groups have a leader, and none is unhealthy</strong>
-        </p>
-      </section>
-    );
+    // This is no verdict: the list knows nothing of nodes that do not respond.
+    return leaders;
   }
   // The old page stays on display until the requested one has loaded.
   const nextId = from === fromId ? page.nextId : 0n;
@@ -51,15 +55,11 @@ export function UnhealthyGroups({ led, isUnreachable }: UnhealthyGroupsProps) {
     setBefore([...before, fromId]);
     setFromId(nextId);
   };
-  const goBack = () => {
-    setFromId(before.at(-1) ?? 0n);
-    setBefore(before.slice(0, -1));
-  };
   return (
     <section class="panel section">
       <h2>Unhealthy groups</h2>
       {!isUnreachable && <AsOf polled={polled} />}
-      <p class="muted">{count(led)} groups have a leader.</p>
+      {leaders}
       <table class="cards">
         <tbody>
           {groups.map(([id, reports]) => (

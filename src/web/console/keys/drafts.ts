@@ -1,6 +1,8 @@
 // Keeps unsaved edits, so that opening another key or page does not lose them.
 
 import { holdPage, releasePage } from "../parts/page-holds.js";
+import { linkTo } from "../router.js";
+import { visibleName } from "./key-names.js";
 import type { EditableText } from "./value-forms.js";
 
 /** A key's entry as the user saw it when the edit began. */
@@ -30,15 +32,15 @@ export function draftOf(key: string): Draft | undefined {
 
 export function keepDraft(key: string, draft: Draft): void {
   drafts.set(key, draft);
-  holdPage(drafts);
+  const what = key === "" ? "the unsaved key under New" : `the unsaved edit of ${visibleName(key)}`;
+  holdPage(key, { what, link: linkTo("keys", key) });
   addEventListener("beforeunload", confirmLeaving);
 }
 
 export function dropDraft(key: string): void {
   drafts.delete(key);
-  if (drafts.size > 0) return;
-  releasePage(drafts);
-  removeEventListener("beforeunload", confirmLeaving);
+  releasePage(key);
+  if (drafts.size === 0) removeEventListener("beforeunload", confirmLeaving);
 }
 
 export function dropDrafts(): void {

@@ -63,24 +63,19 @@ function useDraft({ entry: seen, name, onSaved }: Omit<KeyEditorProps, "onCancel
     const sent = change({ inDoubt: [...inDoubt, `${key}\0${whole}`] });
     const isLatest = () => draftOf(place) === sent;
     try {
-      let { refused } = await write(entry?.modRevision ?? 0n);
-      if (refused && inDoubt.length > 0) {
+      let response = await write(entry?.modRevision ?? 0n);
+      if (response.refused && inDoubt.length > 0) {
         const { value, modRevision } = await kv.get({ key });
         const isOwn = inDoubt.includes(`${key}\0${DECODER.decode(value)}`);
-        if (isOwn) ({ refused } = await write(modRevision));
+        if (isOwn) response = await write(modRevision);
       }
-      if (!refused) {
+      if (!response.refused) {
         if (isLatest()) dropDraft(place);
         onSaved(key, isSeen.current);
         return;
       }
       if (isLatest()) change({ inDoubt });
-      setProblem(
-        entry === undefined
-          ? "This key already exists. Nothing was changed."
-          : "Another client has changed or deleted this key since you opened it. Nothing was changed: copy your text, " +
-              "cancel, and check the newer value.",
-      );
+      setProblem(whyRefused(entry, response.modRevision > 0n));
     } catch (error) {
       setProblem(messageOfWrite(error));
       if (isOutcomeUnknown(error)) setDoubtfulKey(key);
@@ -88,6 +83,18 @@ function useDraft({ entry: seen, name, onSaved }: Omit<KeyEditorProps, "onCancel
     setBusy(false);
   };
   return { draft, change, save, problem, doubtfulKey, isBusy, drop: () => dropDraft(place) };
+}
+
+/** @param exists whether the key exists now */
+function whyRefused(seen: SeenEntry | undefined, exists: boolean): string {
+  if (seen === undefined) return "This key already exists. Nothing was changed.";
+  if (exists)
+    return "Another client has changed this key since you opened it. Nothing was changed: copy your text, cancel, and check the newer value.";
+  const cause =
+    seen.leaseId === 0n
+      ? "Another client has deleted this key"
+      : "The lease of this key has ended, or the key was deleted,";
+  return `${cause} since you opened it. Nothing was changed: copy your text, cancel, and create the key again if you need it.`;
 }
 
 export function KeyEditor({ onCancel, ...props }: KeyEditorProps) {

@@ -6,7 +6,8 @@ import { count } from "../parts/format.js";
 import { pause } from "../parts/use-polled.js";
 import { linkTo } from "../router.js";
 import { visibleName } from "./key-names.js";
-import { type Found, search } from "./listing.js";
+import { type Found, matches, search } from "./listing.js";
+import type { KeysListener } from "./use-changes.js";
 
 const TYPING_MS = 250;
 const NOTHING: Found = { keys: [], searched: 0, isDone: false, isCut: false };
@@ -17,21 +18,43 @@ export interface KeySearchProps {
   readonly selected: string;
   /** Changes when keys were added or deleted. */
   readonly version: number;
+  readonly listeners: Set<KeysListener>;
 }
 
-export function KeySearch({ text, prefixes, selected, version }: KeySearchProps) {
+export function KeySearch({ text, prefixes, selected, version, listeners }: KeySearchProps) {
   const [found, setFound] = useState(NOTHING);
   const [problem, setProblem] = useState<string>();
+  /** How often the watch has missed changes. */
+  const [gaps, setGaps] = useState(0);
   useEffect(() => {
     const end = new AbortController();
     const { signal } = end;
+    let scanned = NOTHING;
+    // A scan reads the whole store, so deletions are subtracted from its result instead of starting another.
+    const gone = new Set<string>();
+    const show = (result: Found) => {
+      scanned = result;
+      setFound({ ...result, keys: result.keys.filter((key) => !gone.has(key)) });
+    };
+    const listener: KeysListener = ({ keys, deleted, missedUpTo }) => {
+      if (missedUpTo !== undefined) setGaps(gaps + 1);
+      const relevant = keys.filter((key) =>
+        scanned.isDone ? scanned.keys.includes(key) : matches(key, text),
+      );
+      for (const key of relevant) {
+        if (deleted.has(key)) gone.add(key);
+        else gone.delete(key);
+      }
+      if (relevant.length > 0) show(scanned);
+    };
+    listeners.add(listener);
     const run = async () => {
       const before: Found[] = [];
       for (const [at, prefix] of prefixes.entries()) {
         for await (const part of search(prefix, text, signal)) {
           const all = [...before, part];
           setProblem(undefined);
-          setFound({
+          show({
             keys: all.flatMap(({ keys }) => keys),
             searched: all.reduce((sum, { searched }) => sum + searched, 0),
             isDone: part.isDone && at === prefixes.length - 1,
@@ -48,7 +71,7 @@ export function KeySearch({ text, prefixes, selected, version }: KeySearchProps)
           return;
         } catch (error) {
           if (signal.aborted) return;
-          setFound(NOTHING);
+          show(NOTHING);
           setProblem(messageOf(error));
           if (!isTransient(error)) return;
         }
@@ -60,9 +83,10 @@ export function KeySearch({ text, prefixes, selected, version }: KeySearchProps)
     const timer = setTimeout(() => void follow(), TYPING_MS);
     return () => {
       clearTimeout(timer);
+      listeners.delete(listener);
       end.abort();
     };
-  }, [text, prefixes.join("\0"), version]);
+  }, [text, prefixes.join("\0"), version, listeners, gaps]);
   return (
     <>
       <p class="tree-note" role="status">

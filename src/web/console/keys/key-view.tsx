@@ -1,13 +1,14 @@
 // Shows one key: its value, metadata, history and actions.
 
-import { useState } from "preact/hooks";
-import type { GetResponse } from "../../../gen/service_pb.js";
+import { useEffect, useState } from "preact/hooks";
+import { type GetResponse, ReadConsistency } from "../../../gen/service_pb.js";
 import { isOutcomeUnknown, kv, messageOfWrite } from "../calls.js";
 import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { download } from "../parts/download.js";
 import { useFocusBeside } from "../parts/focus.js";
 import { bytes, count } from "../parts/format.js";
 import { useLoaded } from "../parts/use-loaded.js";
+import { usePolled } from "../parts/use-polled.js";
 import { draftOf, type SeenEntry } from "./drafts.js";
 import { KeyChanges } from "./key-changes.js";
 import { KeyEditor } from "./key-editor.js";
@@ -48,6 +49,11 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
     loadAgain();
   };
   const found = entry.value;
+  // An edit or a deletion applies to the entry that the user has seen, so that stays meanwhile.
+  const change = useChange(name, mode === "view" ? found : undefined);
+  useEffect(() => {
+    if (change === "replaced") loadAgain();
+  }, [change]);
   // A draft can be shown without a response from the node, even if its key has since been deleted.
   const edited = draftOf(name)?.entry ?? editableEntry(found);
   if (mode === "edit" && edited !== undefined) {
@@ -108,6 +114,9 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
           )}
         </div>
       </header>
+      {change === "written" && (
+        <p class="notice">This key has been written again. Reload it to see the new value.</p>
+      )}
       {mayWrite && !isEditable && (
         <p class="hint">
           This value cannot be edited here, because {whyNotEditable(found.value)}. Download it, and write it
@@ -137,6 +146,23 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
       )}
     </section>
   );
+}
+
+/**
+ * Polls for what has happened to a key since `shown` was read. It is `replaced` if it was created or deleted. The page's watch
+ * would not do, because it covers only one of the user's prefixes.
+ */
+function useChange(key: string, shown: GetResponse | undefined): "written" | "replaced" | undefined {
+  const range = { range: { case: "key", value: key } } as const;
+  const { response } = usePolled(
+    (call) => kv.range({ range, keysOnly: true, consistency: ReadConsistency.SERIALIZABLE }, call),
+    [key],
+    { isOpen: shown !== undefined },
+  );
+  if (shown === undefined || response === undefined || response.revision <= shown.revision) return undefined;
+  const [{ createRevision = 0n, modRevision = 0n } = {}] = response.entries;
+  if (createRevision !== shown.createRevision) return "replaced";
+  return modRevision === shown.modRevision ? undefined : "written";
 }
 
 /** Resolves with false if the key has changed since `modRevision`. */

@@ -92,7 +92,13 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys }, isDown }:
             </div>
           ))
         ) : (
-          <KeySearch text={text.trim()} prefixes={roots} selected={selected} version={version} />
+          <KeySearch
+            text={text.trim()}
+            prefixes={roots}
+            selected={selected}
+            version={version}
+            listeners={changes.listeners}
+          />
         )}
       </aside>
       <div class="opened" tabIndex={-1}>

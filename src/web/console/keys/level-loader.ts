@@ -17,7 +17,7 @@ export class LevelLoader {
   ) {}
 
   /** Records a change for the next load, and returns whether it can affect this level. */
-  note({ keys, missedUpTo }: KeysChange): boolean {
+  note({ keys, missedUpTo }: Omit<KeysChange, "deleted">): boolean {
     const own = keys.filter((key) => key.startsWith(this.prefix));
     for (const key of own) this.#changed.add(rowOf(key, this.prefix).name);
     this.#missedUpTo = missedUpTo ?? this.#missedUpTo;

@@ -77,9 +77,13 @@ export interface Found {
   readonly isCut: boolean;
 }
 
-/** Finds keys that contain the text, ignoring case. Yields its progress after each page. */
+/** Returns whether a key contains the text, ignoring case. */
+export function matches(key: string, text: string): boolean {
+  return key.toLowerCase().includes(text.toLowerCase());
+}
+
+/** Finds the keys that match the text. Yields its progress after each page. */
 export async function* search(prefix: string, text: string, signal: AbortSignal): AsyncGenerator<Found> {
-  const wanted = text.toLowerCase();
   const keys: string[] = [];
   let searched = 0;
   for (let pageToken: Uint8Array = new Uint8Array(); ;) {
@@ -90,9 +94,7 @@ export async function* search(prefix: string, text: string, signal: AbortSignal)
         { signal, timeoutMs },
       ),
     );
-    const found = page.entries
-      .map(({ key }: KeyValue) => key)
-      .filter((key) => key.toLowerCase().includes(wanted));
+    const found = page.entries.map(({ key }: KeyValue) => key).filter((key) => matches(key, text));
     keys.push(...found.slice(0, MAX_FOUND_KEYS - keys.length));
     searched += page.entries.length;
     const isCut = keys.length === MAX_FOUND_KEYS;

@@ -17,7 +17,7 @@ export interface UnknownOutcomeProps {
 }
 
 export function UnknownOutcome({ name, why, onLoaded }: UnknownOutcomeProps) {
-  usePageHold();
+  usePageHold("the warning about a write whose outcome is unknown");
   const { response, problem } = usePolled((call) => kv.get({ key: name }, call), [name]);
   const entry = problem === undefined ? response : undefined;
   useEffect(() => {

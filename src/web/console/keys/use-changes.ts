@@ -25,6 +25,8 @@ export interface Line {
 export interface KeysChange {
   /** The keys that were created or deleted. */
   readonly keys: readonly string[];
+  /** Those of them that do not exist after this change. */
+  readonly deleted: ReadonlySet<string>;
   /** Set when the watch begins. It does not report the changes up to this revision. */
   readonly missedUpTo: bigint | undefined;
 }
@@ -63,7 +65,11 @@ export function useChanges(prefix: string): Changes {
         setOpen(true);
         setProblem(undefined);
         newest.current = [...linesOf(events, missedUpTo).reverse(), ...newest.current].slice(0, KEPT);
-        const change = { keys: createdOrDeleted(events), missedUpTo: next === 0n ? revision : undefined };
+        const change = {
+          keys: createdOrDeleted(events),
+          deleted: deletedBy(events),
+          missedUpTo: next === 0n ? revision : undefined,
+        };
         for (const listener of listeners) listener(change);
         next = revision + 1n;
       }
@@ -97,6 +103,16 @@ function createdOrDeleted(events: readonly WatchEvent[]): string[] {
   return events.flatMap(({ kind, entry }) =>
     entry !== undefined && (kind === WatchEvent_Kind.DELETE || entry.version === 1n) ? [entry.key] : [],
   );
+}
+
+function deletedBy(events: readonly WatchEvent[]): Set<string> {
+  const deleted = new Set<string>();
+  for (const { kind, entry } of events) {
+    if (entry === undefined) continue;
+    if (kind === WatchEvent_Kind.DELETE) deleted.add(entry.key);
+    else deleted.delete(entry.key);
+  }
+  return deleted;
 }
 
 /** @param missedUpTo changes up to and including this revision were written while the console was disconnected */

@@ -12,37 +12,55 @@ import { BackupDialog, CompactDialog, TransferDialog } from "./node-dialogs.js";
 type DialogState =
   | { readonly kind: "add" | "backup" | "compact" }
   /** Remembers the leader from when the dialog opened, because there is no leader during the transfer. */
-  | { readonly kind: "transfer"; readonly leaderId: bigint }
+  | { readonly kind: "transfer"; readonly leaderId: bigint; readonly term: bigint }
   | { readonly kind: "promote" | "remove" | "replace"; readonly member: Member };
+
+/** The result of the latest action. */
+interface Done {
+  readonly text: string;
+  /** Set after a transfer: the new leader, and the term of the leader before it. */
+  readonly transfer?: { readonly to: bigint; readonly fromTerm: bigint };
+}
 
 export function OperatePage({ cluster: { response, problem, isDown } }: { readonly cluster: ClusterState }) {
   const [dialog, setDialog] = useState<DialogState>();
-  const [done, setDone] = useState<string>();
+  const [done, setDone] = useState<Done>();
   const notice = useRef<HTMLParagraphElement>(null);
   useEffect(() => {
     // On a phone, the notice is above the button that was just pressed and may be off screen.
     if (done !== undefined) notice.current?.scrollIntoView({ block: "nearest" });
   }, [done]);
+  const isSilent = (id: bigint): boolean =>
+    (isDown && id === response?.id) ||
+    response?.nodes.some((node) => node.id === id && node.metrics === undefined) === true;
+  const leader = response && problem === undefined ? leaderOf(response) : undefined;
+  useEffect(() => {
+    if (done?.transfer === undefined) return;
+    const { to, fromTerm } = done.transfer;
+    // The former leader may still be reported for a moment.
+    const hasSuccessor = leader !== undefined && leader.id !== to && leader.term > fromTerm;
+    if (isSilent(to) || hasSuccessor) setDone(undefined);
+  });
   // The error is already shown above every page.
   if (response === undefined)
     return problem === undefined ? <p class="loading">Querying the nodes …</p> : null;
   const members = membersOf(response);
   const isStale = problem !== undefined;
-  const leaderId = isStale ? undefined : leaderOf(response)?.id;
+  const leaderId = leader?.id;
   const noLeader = isStale ? "The leader is unknown." : "There is no leader.";
-  const isSilent = (id: bigint): boolean =>
-    (isDown && id === response.id) ||
-    response.nodes.some((node) => node.id === id && node.metrics === undefined);
   const openDialog = (next: DialogState) => () => {
     setDone(undefined);
     setDialog(next);
   };
   const shown = (text: string): string => withMembers(text, members);
-  const common = { onDone: (text: string) => setDone(shown(text)), onClose: () => setDialog(undefined) };
+  const common = {
+    onDone: (text: string) => setDone({ text: shown(text) }),
+    onClose: () => setDialog(undefined),
+  };
   return (
     <div class="stack">
       <p ref={notice} class={done === undefined ? "visually-hidden" : "notice good done"} role="status">
-        {done}
+        {done?.text}
       </p>
       <section class="panel section">
         <header>
@@ -71,7 +89,7 @@ export function OperatePage({ cluster: { response, problem, isDown } }: { readon
           <button
             type="button"
             disabled={leaderId === undefined}
-            onClick={openDialog({ kind: "transfer", leaderId: leaderId ?? 0n })}
+            onClick={openDialog({ kind: "transfer", leaderId: leaderId ?? 0n, term: leader?.term ?? 0n })}
           >
             Transfer
           </button>
@@ -93,11 +111,22 @@ export function OperatePage({ cluster: { response, problem, isDown } }: { readon
           </button>
         </Task>
         <Task name="Log level" says="Set this node's log level until it is restarted.">
-          <LogLevel onDone={setDone} />
+          <LogLevel onDone={common.onDone} />
         </Task>
       </section>
       {dialog?.kind === "transfer" && (
-        <TransferDialog members={members} leaderId={dialog.leaderId} isSilent={isSilent} {...common} />
+        <TransferDialog
+          members={members}
+          leaderId={dialog.leaderId}
+          isSilent={isSilent}
+          onClose={common.onClose}
+          onTransferred={(to) =>
+            setDone({
+              text: shown(`Leadership was transferred to node ${to}.`),
+              transfer: { to, fromTerm: dialog.term },
+            })
+          }
+        />
       )}
       {dialog?.kind === "add" && <AddDialog {...common} />}
       {dialog?.kind === "backup" && <BackupDialog {...common} />}

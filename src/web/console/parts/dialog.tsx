@@ -39,7 +39,7 @@ export function Dialog({
   onConfirm,
   onClose,
 }: DialogProps) {
-  usePageHold();
+  usePageHold("an open dialog");
   const element = useRef<HTMLDialogElement>(null);
   const titleId = useId();
   const [closed] = useState(() => new AbortController());

@@ -2,10 +2,11 @@
 
 import { useEffect } from "preact/hooks";
 import type { NodeReport, ProcessReport } from "../../../gen/service_pb.js";
+import { LOGIN_QUERY } from "../router.js";
 import { storedToken } from "../session.js";
 import { AsOf } from "./as-of.js";
-import { otherConsoles, type Reports, reachableConsole } from "./other-consoles.js";
-import { isPageHeld } from "./page-holds.js";
+import { otherConsoles, type Reports, reachableConsoles } from "./other-consoles.js";
+import { pageHolds } from "./page-holds.js";
 import type { Polled } from "./use-polled.js";
 
 /** Several polls fit into this time, so that one failure does not move the page. */
@@ -22,21 +23,21 @@ export interface LostNodeProps {
 export function LostNode({ polled, reports, shownAt }: LostNodeProps) {
   // The browser stores a token for one origin, so another console would show only its login form.
   const hasToken = storedToken() !== undefined;
-  useMove(
-    polled.isDown && !hasToken ? reports && reachableConsole(reports, location.origin)?.origin : undefined,
-  );
+  const mayMove = polled.isDown && !hasToken && reports !== undefined;
+  const origins = mayMove ? reachableConsoles(reports, location.origin).map(({ origin }) => origin) : [];
+  useMove(origins);
   if (polled.problem === undefined) return null;
   const others = reports === undefined ? [] : otherConsoles(reports);
   const links = others.map(({ id, origin }, at) => (
     <span key={`${id}`}>
       {at > 0 && " or "}
-      <a href={samePageAt(origin)}>node {`${id}`}</a>
+      <a href={samePageAt(origin, hasToken ? LOGIN_QUERY : "")}>node {`${id}`}</a>
     </span>
   ));
   const advice =
     links.length === 0 ? undefined : (
       <>
-        {hasToken ? "Log in" : "Continue"} on {links}.
+        {hasToken ? "Log in" : "Continue"} on {links}.{origins.length > 0 && <Holds />}
       </>
     );
   if (shownAt === undefined)
@@ -52,19 +53,35 @@ export function LostNode({ polled, reports, shownAt }: LostNodeProps) {
   );
 }
 
+/** Says what keeps the page from moving. Each failed poll renders it again. */
+function Holds() {
+  return (
+    <>
+      {pageHolds().map(({ what, link }) => (
+        <span key={what}>
+          {" "}
+          This page stays here to keep {link === undefined ? what : <a href={link}>{what}</a>}.
+        </span>
+      ))}
+    </>
+  );
+}
+
 /** Replaces the last report of the lost node, which must not seem to run. */
 export function asSilent<Report extends NodeReport | ProcessReport>(report: Report): Report {
   return { ...report, metrics: undefined, problem: "this browser cannot reach it" };
 }
 
-/** Opens this page at another origin, as soon as that responds and nothing is lost. A hidden page waits, because its node may come back. */
-function useMove(origin: string | undefined): void {
+/** Opens this page at the first origin that responds, as soon as nothing is lost. A hidden page waits, because its node may come back. */
+function useMove(origins: readonly string[]): void {
   useEffect(() => {
-    if (origin === undefined) return;
+    if (origins.length === 0) return;
     let isWanted = true;
-    const mayMove = (): boolean => isWanted && !isPageHeld() && document.visibilityState === "visible";
+    const mayMove = (): boolean =>
+      isWanted && pageHolds().length === 0 && document.visibilityState === "visible";
     const timer = setInterval(async () => {
-      if (!mayMove() || !(await responds(origin)) || !mayMove()) return;
+      const origin = mayMove() ? await firstResponding(origins) : undefined;
+      if (origin === undefined || !mayMove()) return;
       isWanted = false;
       location.assign(samePageAt(origin));
     }, PATIENCE_MS);
@@ -72,19 +89,28 @@ function useMove(origin: string | undefined): void {
       isWanted = false;
       clearInterval(timer);
     };
-  }, [origin]);
+  }, [origins.join()]);
 }
 
-/** The whole cluster may have stopped. An image is all that the content security policy lets a page load from another node. */
+async function firstResponding(origins: readonly string[]): Promise<string | undefined> {
+  const probes = origins.map(responds);
+  for (const [at, probe] of probes.entries()) if (await probe) return origins[at];
+  return undefined;
+}
+
+/** Other nodes may have stopped or frozen too. An image is all that the content security policy lets a page load from them. */
 function responds(origin: string): Promise<boolean> {
   const icon = new Image();
   icon.src = `${origin}/console/icon.svg`;
-  return icon.decode().then(
-    () => true,
-    () => false,
-  );
+  return new Promise((resolve) => {
+    setTimeout(resolve, PATIENCE_MS, false);
+    icon.decode().then(
+      () => resolve(true),
+      () => resolve(false),
+    );
+  });
 }
 
-function samePageAt(origin: string): string {
-  return `${origin}/${location.hash}`;
+function samePageAt(origin: string, query = ""): string {
+  return `${origin}/${query}${location.hash}`;
 }

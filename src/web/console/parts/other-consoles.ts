@@ -27,16 +27,16 @@ export function otherConsoles(reports: Reports): OtherConsole[] {
 }
 
 /**
- * Returns the console that this browser can be expected to reach. There is none if the page came through a proxy, a tunnel or a
+ * Returns the consoles that this browser can be expected to reach. There are none if the page came through a proxy, a tunnel or a
  * mapped port, because the nodes' own addresses may then lead anywhere.
  */
-export function reachableConsole(reports: Reports, pageOrigin: string): OtherConsole | undefined {
+export function reachableConsoles(reports: Reports, pageOrigin: string): OtherConsole[] {
   const own = consoleUrl(ownMetrics(reports)?.consoleOrigin);
   const page = new URL(pageOrigin);
-  if (own === undefined || own.protocol !== page.protocol || own.port !== page.port) return undefined;
+  if (own === undefined || own.protocol !== page.protocol || own.port !== page.port) return [];
   const isLocal = LOOPBACK.test(own.hostname) && LOOPBACK.test(page.hostname);
-  if (!isLocal && (own.hostname !== page.hostname || !navigator.onLine)) return undefined;
-  return otherConsoles(reports).find(({ origin }) => new URL(origin).protocol === page.protocol);
+  if (!isLocal && (own.hostname !== page.hostname || !navigator.onLine)) return [];
+  return otherConsoles(reports).filter(({ origin }) => new URL(origin).protocol === page.protocol);
 }
 
 function ownMetrics({ id, nodes }: Reports): NodeReport["metrics"] {

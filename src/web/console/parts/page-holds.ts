@@ -1,26 +1,33 @@
-// Records whether the page shows something that would be lost if it continued on another node: a draft, a dialog or a warning.
+// Records what would be lost if the page continued on another node: a draft, a dialog or a warning.
 
 import { useEffect } from "preact/hooks";
 
-const holders = new Set<object>();
-
-export function holdPage(holder: object): void {
-  holders.add(holder);
+export interface Hold {
+  /** A noun phrase, such as "an open dialog". */
+  readonly what: string;
+  /** Where the user finds it, if it may be out of sight. */
+  readonly link?: string;
 }
 
-export function releasePage(holder: object): void {
-  holders.delete(holder);
+const holds = new Map<unknown, Hold>();
+
+export function holdPage(holder: unknown, hold: Hold): void {
+  holds.set(holder, hold);
+}
+
+export function releasePage(holder: unknown): void {
+  holds.delete(holder);
 }
 
 /** Holds the page while the component is mounted. */
-export function usePageHold(): void {
+export function usePageHold(what: string): void {
   useEffect(() => {
     const holder = {};
-    holdPage(holder);
+    holdPage(holder, { what });
     return () => releasePage(holder);
-  }, []);
+  }, [what]);
 }
 
-export function isPageHeld(): boolean {
-  return holders.size > 0;
+export function pageHolds(): readonly Hold[] {
+  return [...holds.values()];
 }

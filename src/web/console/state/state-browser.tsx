@@ -61,8 +61,10 @@ function Level({ path, linkOf, groupId, starts, setStarts }: LevelProps) {
   // A search that fails leaves no page, but must be corrected.
   const isTable = useRef(start?.search === true);
   isTable.current ||= page?.type === "table";
-  const search = (text: string): void =>
-    setStarts(text === "" ? [] : [...starts, { start: text, search: true }]);
+  const search = (text: string): void => {
+    if (text !== "") setStarts([...starts, { start: text, search: true }]);
+    else if (starts.some((each) => each.search)) setStarts([]);
+  };
   return (
     <section class="panel state">
       <header>
@@ -82,7 +84,8 @@ function Level({ path, linkOf, groupId, starts, setStarts }: LevelProps) {
       {loaded.kind === "loading" && page === undefined && <p class="loading">Loading …</p>}
       {loaded.kind === "ready" && loaded.value.noSuchKey && (
         <p class="notice" role="status">
-          There is no such key.{loaded.value.rows.length > 0 && " These rows follow where it would be."}
+          There is no such key.{loaded.value.rows.length > 0 && " These rows follow where it would be."} Type
+          a key as the table shows it, such as <code>ada</code>, <code>7</code> or <code>["ada",7n]</code>.
         </p>
       )}
       {page !== undefined && <Contents page={page} linkOf={(key) => linkOf([...path, key])} />}
@@ -114,6 +117,10 @@ function KeySearch({ initial, onSearch }: KeySearchProps) {
     event.preventDefault();
     onSearch(text);
   };
+  const type = (typed: string): void => {
+    setText(typed);
+    if (typed === "") onSearch("");
+  };
   return (
     <form onSubmit={submit}>
       <input
@@ -121,7 +128,7 @@ function KeySearch({ initial, onSearch }: KeySearchProps) {
         placeholder="Find a key"
         aria-label="Find a key"
         value={text}
-        onInput={(event) => setText(event.currentTarget.value)}
+        onInput={(event) => type(event.currentTarget.value)}
       />
     </form>
   );

@@ -42,7 +42,7 @@ test("creates, edits and deletes a key, and detects concurrent changes", async (
   await write("config/shop", "from another client\r\n");
   await page.enter("Value", "mine");
   await page.press("Save");
-  await page.says("Another client has changed or deleted this key since you opened it.");
+  await page.says("Another client has changed this key since you opened it.");
   expect(await textOf("config/shop")).toBe("from another client\r\n");
   await page.press("Cancel");
   await page.says("from another client");
@@ -426,6 +426,8 @@ test("the tree shows a key that was written between its listing and the start of
 test("the tree follows a store that changes faster than it loads", async () => {
   const { page, write } = await openKeys("#/keys/a", { a: "" });
   await page.press("a");
+  // The editor makes no calls, so all that are counted are the tree's.
+  await page.press("Edit");
   page.intercept(async (method, respond) => {
     if (method === "Range") await new Promise((resolve) => setTimeout(resolve, 1_000));
     return respond();
