@@ -4,6 +4,8 @@
 //   POST /topics/orders?partitions=8      creates a topic
 //   POST /topics/orders/records?key=7     appends the body, and returns its partition and offset
 //   GET  /topics/orders/3?from=100        reads partition 3 from an offset
+//
+// With a `consoleAddress` such as 127.0.0.1:8001, the process also serves the console, which shows the groups in a browser.
 
 import { createServer, type IncomingMessage } from "node:http";
 import { MemoryStateMachine, type RaftGroup, type RaftHost, startRaftHost } from "raft-node";
@@ -113,12 +115,14 @@ export async function startLogService(
   dataDir: string,
   members: ReadonlyMap<number, string>,
   httpPort: number,
+  consoleAddress?: string,
 ) {
   const host = await startRaftHost<Machine>({
     id,
     clusterId: "log-service",
     dataDir,
     listen: members.get(id) ?? "127.0.0.1:0",
+    http: consoleAddress,
     group: (group, self) => {
       const createAll = (groups: readonly number[]) => {
         for (const each of groups) {
