@@ -3,7 +3,7 @@
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { type Finding, ok, problem, warning } from "./finding.js";
 import { type Presence, remedyForMajority } from "./lost-majority.js";
-import { allVoters, countVoters, type Voters } from "./majority.js";
+import { allVoters, countVoters, riskOf, type Voters } from "./majority.js";
 
 const MANY_VOTERS = 7;
 const CLUSTER = "cluster";
@@ -42,7 +42,7 @@ export function checkQuorum(
       : warning(
           "quorum",
           CLUSTER,
-          `${total === 1 ? `there is only one voter${note}` : counts}: the next failure stops all writes`,
+          `${total === 1 ? `there is only one voter${note}` : counts}: ${riskOf(margin)}`,
           refusal ?? remedyForSilent(voters, presence) ?? (spare > 0 ? remedy("repairVoters") : otherwise),
         ),
   ];

@@ -39,6 +39,13 @@ export function countVoters({ voters, votersOutgoing }: Voters, available: reado
   return outgoing.spare < incoming.spare ? outgoing : incoming;
 }
 
+/** Says what follows for writes if a majority runs, but its ready voters have none to spare. */
+export function riskOf(spare: number): string {
+  return spare < 0
+    ? "writes may have to wait for voters that are not ready"
+    : "the next failure stops all writes";
+}
+
 function count(voters: readonly bigint[], availableIds: readonly bigint[], note: string): VoterCount {
   const available = voters.filter((id) => availableIds.includes(id)).length;
   const needed = Math.floor(voters.length / 2) + 1;

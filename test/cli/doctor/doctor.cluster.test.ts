@@ -147,8 +147,8 @@ test.each<[number, readonly bigint[], string, RegExp]>([
   [5, [2n], "ok", /^(5 of 5 .*, but 1 is stuck; 1 more may fail|every group)/],
   [5, [2n, 3n], "warning", /^(5 of 5 .*, but 2 are stuck|3 of 5 .*): the next failure stops all writes/],
   [3, [2n], "warning", /the next failure stops all writes/],
-  [3, [2n, 3n], "warning", /the next failure stops all writes/],
-  [3, [1n, 2n, 3n], "warning", /the next failure stops all writes/],
+  [3, [2n, 3n], "warning", /writes may have to wait/],
+  [3, [1n, 2n, 3n], "warning", /writes may have to wait/],
 ])(
   "of %i voters, the stuck ones %s lower the margin, but are not given up",
   (count, stuck, severity, says) => {

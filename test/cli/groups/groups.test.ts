@@ -231,7 +231,7 @@ describe("doctor with many groups", () => {
       "does not speak of the next failure if too few voters are ready already",
       { groups: 1, member: (_, node) => (node === 2n ? {} : { leaderId: 0n }) },
       [
-        "warning quorum group 1: 1 of 3 voters are ready, 2 are needed: writes may have to wait for the others",
+        "warning quorum group 1: 1 of 3 voters are ready, 2 are needed: writes may have to wait for voters that are not ready",
         "passing leader group 1: node 1 knows no leader",
         "passing leader group 1: node 3 knows no leader",
       ],
