@@ -1,6 +1,7 @@
 // A user's state machine may use every freedom of its contract, and a mistake in it is named.
 
 import { assert, expect, test } from "vitest";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { type RaftNodeOptions, SILENT } from "../../../src/raft/runtime/options.js";
 import type { StateOwner } from "../../../src/raft/runtime/ports/machine-hooks.js";
 import type { SnapshotSink } from "../../../src/raft/runtime/ports/snapshot-store.js";
@@ -489,6 +490,25 @@ test.each([
     expect(machine.rows[0] === "x".repeat(bytes - 8)).toBe(true);
   },
 );
+
+test.each([
+  [new SyntaxError("no such command"), "invalidArgument"],
+  ["no such command", "invalidArgument"],
+  [new RaftNodeError("tooLarge", "no such command"), "tooLarge"],
+])("a command at which checkProposal throws %s is refused as %s", async (thrown, code) => {
+  const { host, node, machine } = await started();
+  Object.assign(machine, {
+    checkProposal() {
+      throw thrown;
+    },
+  });
+  const error = await host.resultOf(errorOf(node.propose(bytesOf("d"))));
+  expect(error).toMatchObject({
+    code,
+    outcome: "notApplied",
+    message: expect.stringContaining("no such command"),
+  });
+});
 
 test("a command whose checkProposal returns a promise is refused", async () => {
   const { host, node, machine } = await started();

@@ -52,7 +52,7 @@ export interface StateMachine {
   /**
    * Runs on the leader before a command is proposed, so that one at which `apply` would stop the nodes never reaches the log. It must
    * be synchronous: a node does not start with an `async` method, and refuses a command whose check returns a promise.
-   * @throws RaftNodeError for the proposer, usually `invalidArgument`
+   * @throws RaftNodeError for the proposer. Any other exception becomes `invalidArgument`, with the outcome `notApplied`.
    */
   checkProposal?(command: Uint8Array): void;
 
