@@ -61,4 +61,6 @@ export interface Operation {
   readonly progressMs: number;
   /** True if the operation moves the whole state. Long pauses are then normal, for example for a final flush. */
   readonly isBulk: boolean;
+  /** True while a snapshot waits for the state machine's next chunk. The machine may first copy all of its files. */
+  readonly awaitsChunk?: boolean;
 }

@@ -108,7 +108,7 @@ export interface NodeStatus {
   readonly slowWriteMs?: number | undefined;
   /** How long this node is behind a peer in applying entries, if that is half an election timeout or more. The node then lets others lead. */
   readonly applyLagMs?: number | undefined;
-  /** Why the latest attempt to create a snapshot has failed. Undefined once the node has a newer snapshot. */
+  /** Why the latest attempt to create a snapshot has failed or stalls. Undefined once the node has a newer snapshot. */
   readonly snapshotFailure?: string | undefined;
   /** The state of the disk space for the log. */
   readonly space: SpaceState;

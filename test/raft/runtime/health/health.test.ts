@@ -34,6 +34,15 @@ function hangSnapshot(step: "pin" | "write"): (station: Station) => Cancel {
   };
 }
 
+function hangSnapshotStore({ snapshots, node }: Station): Cancel {
+  const { open: release, opened } = gate();
+  const create = snapshots.create.bind(snapshots);
+  snapshots.create = (metadata, membership, write) =>
+    create(metadata, membership, (sink) => write((chunk) => opened.then(() => sink(chunk))));
+  node.takeSnapshot().catch(ignore);
+  return release;
+}
+
 async function writeSome(group: Group, leader: Station): Promise<void> {
   for (let n = 0; n < 10; n += 1) await group.propose(leader.id, `c${n}`);
 }
@@ -45,7 +54,7 @@ function loseState(group: Group, { id }: Station): Promise<Station> {
 test.each([
   { operation: "apply", hang: hangApply, kind: "applyHangs", afterMs: HANG_MS },
   { operation: "snapshot", hang: hangSnapshot("pin"), kind: "snapshotHangs", afterMs: HANG_MS },
-  { operation: "snapshot write", hang: hangSnapshot("write"), kind: "snapshotHangs", afterMs: 6 * HANG_MS },
+  { operation: "snapshot store", hang: hangSnapshotStore, kind: "snapshotHangs", afterMs: 6 * HANG_MS },
 ])("a leader whose $operation hangs reports it and transfers leadership", async ({ hang, kind, afterMs }) => {
   const { group, leader } = await settledGroup(OPTIONS);
   const release = hang(leader);
@@ -57,6 +66,21 @@ test.each([
   release();
   await group.clock.advance(2 * TICK_MS);
   expect([leader.node.impairment, leader.machine.commands.at(-1)]).toEqual([undefined, "next"]);
+  await group.stop();
+});
+
+test("a leader whose snapshot passes no chunk reports that, but leads for as long as a copy may take", async () => {
+  const hangTimeoutMs = 100;
+  const { group, leader } = await settledGroup({ limits: { hangTimeoutMs } });
+  const release = hangSnapshot("write")(leader);
+  await group.clock.advance(720 * hangTimeoutMs - TICK_MS);
+  const snapshotFailure = expect.stringContaining("passed no chunk");
+  expect(leader.node.status()).toMatchObject({ role: "leader", impairment: undefined, snapshotFailure });
+  await group.clock.advance(2 * TICK_MS);
+  expect(leader.node.status()).toMatchObject({ role: "follower", impairment: { kind: "snapshotHangs" } });
+  release();
+  await group.clock.advance(2 * TICK_MS);
+  expect([leader.node.impairment, leader.node.snapshotFailure]).toEqual([undefined, undefined]);
   await group.stop();
 });
 
