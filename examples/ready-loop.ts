@@ -4,7 +4,6 @@
 import { randomInt, randomUUID } from "node:crypto";
 import { createServer } from "node:http2";
 import { createInterface } from "node:readline";
-import { setTimeout as sleep } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { type Client, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { connectNodeAdapter, createGrpcTransport } from "@connectrpc/connect-node";
@@ -17,6 +16,7 @@ const SNAPSHOT_EVERY = 10n;
 const KEEP_ENTRIES = 2n;
 const TIMEOUT_MS = 3_000;
 const SNAPSHOT_PAUSE_MS = 1_000;
+const MAX_WAITING_MESSAGES = 256;
 
 type Pairs = [string, string][];
 const bytesOf = (text: string): Uint8Array => Buffer.from(text);
@@ -162,29 +162,44 @@ function clientOf(peer: bigint): Client<typeof PlacementCenterService> {
   return client;
 }
 
+// Each peer has one call in flight, and the messages that arrive meanwhile share the next. Otherwise a peer that was suspended would
+// find hundreds of old calls, and be too busy with them to hear its leader.
+const waiting = new Map<bigint, core.Message[]>();
+
 function send(messages: readonly core.Message[]): void {
-  for (const peer of new Set(messages.map(({ to }) => to))) {
-    const forPeer = messages.filter(({ to }) => to === peer);
-    deliver(peer, forPeer).catch(stop);
+  for (const [peer, forPeer] of Map.groupBy(messages, ({ to }) => to)) {
+    const queued = waiting.get(peer);
+    if (queued === undefined) deliverAll(peer, forPeer).catch(stop);
+    else if (queued.length < MAX_WAITING_MESSAGES) queued.push(...forPeer);
+    else reportLost(peer, forPeer, "too many messages are waiting");
   }
 }
 
+async function deliverAll(to: bigint, messages: core.Message[]): Promise<void> {
+  waiting.set(to, messages);
+  while (messages.length > 0) await deliver(to, messages.splice(0));
+  waiting.delete(to);
+}
+
+const isSnapshot = ({ msgType }: core.Message): boolean => msgType === core.MessageType.MsgSnapshot;
+
 async function deliver(to: bigint, messages: readonly core.Message[]): Promise<void> {
   const envelope = { message: messages.map((message) => core.encodeMessage(message)) };
-  const hasSnapshot = messages.some(({ msgType }) => msgType === core.MessageType.MsgSnapshot);
-  let outcome: "finish" | "failure" = "finish";
   try {
     await clientOf(to).sendRaftMessage(envelope, { headers, timeoutMs: TIMEOUT_MS });
   } catch (error) {
-    outcome = "failure";
-    raft.reportUnreachable(to); // Raft retries by itself.
-    if (hasSnapshot) {
-      console.warn(`the snapshot for node ${to} has failed: ${error}`);
-      await sleep(SNAPSHOT_PAUSE_MS); // Once it is reported, the next tick or read sends another.
-    }
+    return reportLost(to, messages, error);
   }
-  if (hasSnapshot) raft.reportSnapshot(to, outcome);
+  if (messages.some(isSnapshot)) raft.reportSnapshot(to, "finish");
   wake();
+}
+
+function reportLost(to: bigint, messages: readonly core.Message[], why: unknown): void {
+  raft.reportUnreachable(to); // Raft retries by itself.
+  if (!messages.some(isSnapshot)) return;
+  console.warn(`the snapshot for node ${to} has failed: ${why}`);
+  // Once it is reported, the next tick or read sends another.
+  setTimeout(() => raft.reportSnapshot(to, "failure"), SNAPSHOT_PAUSE_MS);
 }
 
 function routes(router: ConnectRouter): void {

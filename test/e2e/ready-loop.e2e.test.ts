@@ -1,5 +1,6 @@
 // Runs examples/ready-loop.ts unmodified as separate processes, and types into them.
 
+import { once } from "node:events";
 import { symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -156,6 +157,26 @@ test("an own Ready loop pauses after a snapshot that has failed", async () => {
   await expect.poll(() => pausesMs.length).toBeGreaterThan(1);
   // A busy machine can only make a pause longer.
   expect(Math.min(...pausesMs)).toBeGreaterThan(900);
+});
+
+test("an own Ready loop has one call in flight to a peer that does not respond", async () => {
+  const { start, addressOf } = await installExample();
+  const calls: AbortSignal[] = [];
+  let mostOpen = 0;
+  const routes = (router: ConnectRouter): unknown =>
+    router.rpc(PlacementCenterService.method.sendRaftMessage, async (_, { requestHeader, signal }) => {
+      if (requestHeader.get("raft-from") === "1") calls.push(signal);
+      mostOpen = Math.max(mostOpen, calls.filter(({ aborted }) => !aborted).length);
+      await once(signal, "abort");
+      return {};
+    });
+  const listener = await listenHttp2({ host: "127.0.0.1", port: Number(addressOf(3).split(":")[1]), routes });
+  onTestFinished(() => listener.close());
+  // Without a majority, node 1 asks for votes again and again.
+  start(1);
+  await expect.poll(() => calls.length).toBeGreaterThan(2);
+  // The next call can arrive just before this side notices the last one's timeout.
+  expect(mostOpen).toBeLessThanOrEqual(2);
 });
 
 test("an own Ready loop skips a committed change that would remove all voters", async () => {
