@@ -28,7 +28,7 @@ export const machine = defineDatabase({
 
 export function purgeTenants(replica: Replica<typeof machine>): void {
   replica.whileLeader(async ({ signal, sleep }) => {
-    for (;;) {
+    while (!signal.aborted) {
       if (await replica.queries.isDue(undefined, { signal }))
         await replica.commands.purge(undefined, { signal });
       else await sleep(1_000);

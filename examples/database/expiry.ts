@@ -19,7 +19,7 @@ export const machine = defineDatabase({
 
 export function expireSessions(replica: Replica<typeof machine>): void {
   replica.whileLeader(async ({ signal, sleep }) => {
-    for (;;) {
+    while (!signal.aborted) {
       if (await replica.queries.isDue(undefined, { signal }))
         await replica.commands.expire(undefined, { signal });
       else await sleep(1_000);

@@ -2,7 +2,9 @@
 
 import { abortedWith } from "../util/aborted-with.js";
 import { interruptible } from "../util/interruptible.js";
+import { nextTurn } from "../util/next-turn.js";
 import { checkedSignal } from "../util/shared-signal.js";
+import { systemClock } from "../util/system-clock.js";
 import { invalidArgument } from "./error.js";
 
 /**
@@ -23,6 +25,7 @@ export function cancellable<T>(
       if (!returned.signal.aborted) throw error;
     } finally {
       ending.abort();
+      if (signal?.aborted === true) await nextTurn(systemClock);
     }
   }
   return interruptible(untilReturned(), () => returned.abort());

@@ -15,6 +15,8 @@ import { PlacementClient, type PlacementClientOptions } from "../../src/client/s
 import { ErrorDetailSchema } from "../../src/gen/service_pb.js";
 import { ERROR_TABLE } from "../../src/protocol/connect-errors.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
+import { nextTurn } from "../../src/util/next-turn.js";
+import { systemClock } from "../../src/util/system-clock.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
 
 export interface SentCall {
@@ -93,6 +95,9 @@ export async function endOf(call: Promise<unknown>): Promise<unknown> {
   call.then(note, note);
   await vi.advanceTimersByTimeAsync(0);
   for (let timers = 0; outcomes.length === 0; timers += 1) {
+    // A call of a closed client fails in the next real turn of the event loop.
+    if (vi.getTimerCount() === 0) await nextTurn(systemClock).then(() => vi.advanceTimersByTimeAsync(0));
+    if (outcomes.length > 0) break;
     if (vi.getTimerCount() === 0 || timers === MAX_TIMERS) throw new Error("the call does not end");
     await vi.advanceTimersToNextTimerAsync();
     // If several timers were due together, the effects of the later ones are still pending.

@@ -20,10 +20,12 @@ import type {
   ViewsOf,
 } from "../../protocol/views/view-types.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import type { StateReadOptions } from "../../raft/routing/local-client.js";
+import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { rejectingLater } from "../../util/next-turn.js";
 import { systemClock } from "../../util/system-clock.js";
 import { messageOf } from "../../util/thrown.js";
+import { tryAsync } from "../../util/try-async.js";
 import type { ClusterTransport, ClusterTransportOptions } from "../cluster/options.js";
 import { type Argument, DatabaseCalls } from "./database-calls.js";
 import { remoteFeed } from "./remote-feed.js";
@@ -101,21 +103,29 @@ export function remoteDatabase<M extends TypedMachine, Expose = unknown>(
 ): RemoteDatabase<M, Expose>;
 export function remoteDatabase(transport: ClusterTransport, options: ClusterTransportOptions): object {
   const calls = new DatabaseCalls(transport, options.deadlineMs);
+  /** A call that fails without waiting for the network first lets the event loop turn. */
+  const yielding = <T>(limits: StateCallOptions | undefined, call: () => Promise<T>): Promise<T> =>
+    limits?.signal?.aborted === true || calls.isClosed
+      ? rejectingLater(systemClock, tryAsync(call))
+      : tryAsync(call);
   return {
     commands: byName((name) =>
-      withIsRejection(name, async (input: unknown, limits?: CommandOptions) =>
-        calls.command(name, argumentOf(`command ${name}`, input), limits),
+      withIsRejection(name, (input: unknown, limits?: CommandOptions) =>
+        yielding(limits, () => calls.command(name, argumentOf(`command ${name}`, input), limits)),
       ),
     ),
     queries: byName((name) =>
-      withIsRejection(name, async (input: unknown, limits?: StateReadOptions) =>
-        calls.query(name, argumentOf(`query ${name}`, input), limits),
+      withIsRejection(name, (input: unknown, limits?: StateReadOptions) =>
+        yielding(limits, () => calls.query(name, argumentOf(`query ${name}`, input), limits)),
       ),
     ),
-    views: byName((name) => async (input: unknown, limits?: ViewOptions) => {
-      const request = { name, argument: argumentOf(`view ${name}`, input) };
-      return LiveView.open(name, new RemoteViewSource(calls, request, systemClock), limits);
-    }),
+    views: byName(
+      (name) => (input: unknown, limits?: ViewOptions) =>
+        yielding(limits, () => {
+          const request = { name, argument: argumentOf(`view ${name}`, input) };
+          return LiveView.open(name, new RemoteViewSource(calls, request, systemClock), limits);
+        }),
+    ),
     leases: leaseTables(calls),
     changes: (limits: ChangesOptions = {}) => remoteFeed(calls, limits),
     close: () => calls.close(),

@@ -62,6 +62,7 @@ function localSource(link: LeaseLink, table: string, releases: CommandSender): L
     table,
     stopped,
     clock: {
+      isReal: port.clock.isReal,
       nowMs: () => port.clock.nowMs(),
       after: (delayMs, run) => port.clock.after(delayMs, run),
       wallClockMs: () => port.wallClockMs(),

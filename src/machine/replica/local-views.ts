@@ -7,6 +7,7 @@ import type {
   AnyTables,
   InputOfView,
   TablesOfView,
+  View,
   ViewFunction,
   ViewOptions,
   ViewRow,
@@ -18,6 +19,7 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { REASONS } from "../../raft/runtime/outcomes.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import { interruptible } from "../../util/interruptible.js";
+import { nextTurn, rejectingLater } from "../../util/next-turn.js";
 import type { Machine } from "../machine.js";
 import type { Selection } from "../views/selection.js";
 import type { StoredRow } from "../views/stored-row.js";
@@ -48,9 +50,10 @@ export function viewFunctions(streams: ViewStreams): object {
 }
 
 function viewFunction(streams: ViewStreams, name: string): ReplicaViewFunction<unknown, AnyTables> {
+  const open = async (input: unknown, options: ViewOptions | undefined): Promise<View<AnyTables>> =>
+    LiveView.open(name, localSource(streams, streams.select(name, input)), options);
   return Object.assign(
-    async (input?: unknown, options?: ViewOptions) =>
-      LiveView.open(name, localSource(streams, streams.select(name, input)), options),
+    (input?: unknown, options?: ViewOptions) => rejectingLater(streams.port.clock, open(input, options)),
     {
       updates(input?: unknown, options: ViewUpdatesOptions = {}): AsyncGenerator<ViewUpdate> {
         const checked = checkedOptions(options, ["signal", "deadlineMs"]);
@@ -82,7 +85,9 @@ async function* updatesOf(
       wasComplete = isComplete;
     }
   } catch (error) {
-    if (!ending.signal.aborted) throw error;
+    const isCancelled = ending.signal.aborted;
+    await nextTurn(streams.port.clock);
+    if (!isCancelled) throw error;
   } finally {
     ending.abort();
   }

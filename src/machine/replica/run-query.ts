@@ -5,6 +5,7 @@ import { decodeValue } from "../../protocol/values/plain-data.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { delay } from "../../util/delay.js";
+import { rejectLater } from "../../util/next-turn.js";
 import { NotYetReadable, Rejection } from "../errors.js";
 import { notEnabled } from "../formats.js";
 import { resultOrRejection } from "../handlers/reject.js";
@@ -92,10 +93,10 @@ export async function whenReadable<T>(
     try {
       return await read(limits);
     } catch (error) {
-      if (!(error instanceof NotYetReadable)) throw error;
+      if (!(error instanceof NotYetReadable)) return rejectLater(clock, error);
       const limitMs = Math.min(options.deadlineMs ?? defaultDeadlineMs, maxDeadlineMs);
       const deadlineMs = startedMs + limitMs - clock.nowMs() - RETRY_MS;
-      if (deadlineMs < RETRY_MS) throw error;
+      if (deadlineMs < RETRY_MS) return rejectLater(clock, error);
       limits = { ...plainOptions(options), deadlineMs };
     }
   }

@@ -3,7 +3,7 @@
 import type { Cancel, Clock } from "../../util/clock.js";
 import { systemClock } from "../../util/system-clock.js";
 
-export interface HolderClock extends Pick<Clock, "nowMs" | "after"> {
+export interface HolderClock extends Pick<Clock, "isReal" | "nowMs" | "after"> {
   wallClockMs(): number;
 }
 

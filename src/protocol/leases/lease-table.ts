@@ -2,6 +2,7 @@
 
 import type { StateCallOptions } from "../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { nextTurn, rejectingLater } from "../../util/next-turn.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
 import { requireKnownOptions } from "../../util/unknown-option.js";
@@ -18,8 +19,9 @@ import { whileHeld } from "./while-held.js";
 const RESEND_SHARE = 0.15;
 
 export function leaseTable(source: LeaseSource): LeaseTable<unknown> {
+  const { clock } = source;
   const batches = new RenewalBatches(source);
-  return {
+  const table: LeaseTable<unknown> = {
     renew: async (key, epoch, options) => source.renew(leaseId(key, epoch), checked(options)),
     async hold(key, epoch, options) {
       const lease = leaseId(key, epoch);
@@ -36,7 +38,14 @@ export function leaseTable(source: LeaseSource): LeaseTable<unknown> {
       const hold = (limits: StateCallOptions): Promise<LeaseHolder> =>
         startHolder(source, batches, lease, limits);
       await whileHeld({ source, lease, hold, work, stop });
+      if (stop?.aborted === true) await nextTurn(clock);
     },
+  };
+  return {
+    renew: (key, epoch, options) => rejectingLater(clock, table.renew(key, epoch, options)),
+    hold: (key, epoch, options) => rejectingLater(clock, table.hold(key, epoch, options)),
+    whileHeld: (key, epoch, work, options) =>
+      rejectingLater(clock, table.whileHeld(key, epoch, work, options)),
   };
 }
 

@@ -170,3 +170,44 @@ test("a whileLeader task does not start again before its previous run has ended"
   await cluster.tick(2);
   expect(finish.length).toBe(2);
 });
+
+test("a run that ignores its signal is reported, and holds up the next one for only five seconds", async () => {
+  const error = vi.fn();
+  await using cluster = await testCluster({ machine, logger: { ...SILENT, error } });
+  const leader = await cluster.leader();
+  const finish: (() => void)[] = [];
+  leader.whileLeader(() => new Promise<void>((resolve) => finish.push(resolve)));
+  await cluster.tick(2);
+  for (const id of [(leader.id % 3n) + 1n, leader.id]) await cluster.run(leader.raft.transferLeadership(id));
+  await cluster.tick(51);
+  expect([finish.length, leader.machine.leaderTasks.failing]).toEqual([2, 1]);
+  expect(error.mock.calls).toEqual([[expect.anything(), expect.stringContaining("ignores its signal")]]);
+  finish[0]?.();
+  await cluster.tick(1);
+  expect(leader.machine.leaderTasks.failing).toBe(0);
+});
+
+test.each(["sleep", "command"])(
+  "time goes on beside a loop that catches each error of a %s",
+  async (call) => {
+    await using cluster = await testCluster({ machine, logger: SILENT });
+    const leader = await cluster.leader();
+    const limit = 5_000;
+    let failures = 0;
+    leader.whileLeader(async ({ signal, sleep }) => {
+      while (failures < limit) {
+        try {
+          if (call === "command") await leader.commands.add(1, { signal });
+          await sleep(1_000);
+        } catch {
+          failures += 1;
+        }
+      }
+    });
+    await cluster.tick(2);
+    await cluster.run(leader.raft.transferLeadership((leader.id % 3n) + 1n));
+    await cluster.tick(1);
+    expect(failures).toBeGreaterThan(0);
+    expect(failures).toBeLessThan(limit);
+  },
+);

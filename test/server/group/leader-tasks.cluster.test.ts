@@ -1,0 +1,100 @@
+// The `whileLeader` tasks of a real node neither starve its event loop nor outlive it.
+
+import { once } from "node:events";
+import { setTimeout } from "node:timers/promises";
+import { createClient } from "@connectrpc/connect";
+import { expect, onTestFinished, test } from "vitest";
+import { clusterTransport, connectDatabase, PlacementClient } from "../../../src/client.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { defineDatabase, table } from "../../../src/index.js";
+import type { LeaderContext } from "../../../src/machine/index.js";
+import { startCluster } from "../../support/nodes.js";
+
+const machine = defineDatabase({
+  tables: { workers: table<string, { epoch: bigint }>() },
+  leases: { workers: { ttlMs: 10_000 } },
+  commands: { sweep: { apply() {} } },
+  queries: { count: () => 0 },
+  views: { all: () => ({ workers: {} }) },
+});
+
+async function drain(items: AsyncIterable<unknown>): Promise<void> {
+  for await (const _ of items);
+}
+
+test("every call with an aborted signal lets the event loop turn before it ends", async () => {
+  const { replica } = await startCluster(1, { machine });
+  const { promise: started, resolve } = Promise.withResolvers<LeaderContext>();
+  const task = replica.whileLeader(resolve);
+  const { signal, sleep } = await started;
+  await task.close();
+  const endpoints = [`127.0.0.1:${replica.address.port}`];
+  const [db, transport, store] = [
+    connectDatabase<typeof machine>({ endpoints }),
+    clusterTransport({ endpoints }),
+    new PlacementClient({ endpoints }),
+  ];
+  onTestFinished(async () => void (await Promise.all([db.close(), transport.close(), store.close()])));
+  const { node } = replica;
+  const calls: Record<string, () => Promise<unknown>> = {
+    sleep: () => sleep(1),
+    write: () => replica.write("a", { signal }),
+    read: () => replica.read(() => 0, { signal }),
+    command: () => replica.commands.sweep(undefined, { signal }),
+    query: () => replica.queries.count(undefined, { signal }),
+    scan: () => replica.scan("workers", { signal }),
+    changes: () => drain(replica.changes({ signal })),
+    view: () => replica.views.all(undefined, { signal }),
+    updates: () => drain(replica.views.all.updates(undefined, { signal })),
+    hold: () => replica.leases.workers.hold("a", 1n, { signal }),
+    renew: () => replica.leases.workers.renew("a", 1n, { signal }),
+    whileHeld: () => replica.leases.workers.whileHeld("a", 1n, () => {}, { signal }),
+    propose: () => node.propose(Buffer.from("a"), { signal }),
+    readIndex: () => node.readIndex({ signal }),
+    takeSnapshot: () => node.takeSnapshot({ signal }),
+    addLearner: () => node.addLearner(2, "127.0.0.1:1", { signal }),
+    transferLeadership: () => node.transferLeadership(2, { signal }),
+    remoteCommand: () => db.commands.sweep(undefined, { signal }),
+    remoteQuery: () => db.queries.count(undefined, { signal }),
+    remoteView: () => db.views.all(undefined, { signal }),
+    remoteChanges: () => drain(db.changes({ signal })),
+    rpc: () => createClient(KvService, transport).get({ key: "a" }, { signal }),
+    get: () => store.get("a", { signal }),
+    set: () => store.set("a", "b", { signal }),
+    lock: () => store.lock("a", { signal }),
+    watch: () => drain(store.watch({ key: "a" }, { signal })),
+  };
+  const starving: string[] = [];
+  for (const [name, call] of Object.entries(calls)) {
+    let hasTurned = false;
+    setImmediate(() => {
+      hasTurned = true;
+    });
+    await Promise.allSettled([call()]);
+    if (!hasTurned) starving.push(name);
+  }
+  expect(starving).toEqual([]);
+});
+
+test("close waits for a task that writes while it cleans up", async () => {
+  const { replica } = await startCluster(1, { machine, shutdownGraceMs: 60_000 });
+  let hasCleanedUp = false;
+  await new Promise<void>((started) =>
+    replica.whileLeader(async ({ signal }) => {
+      started();
+      await once(signal, "abort");
+      await setTimeout(20);
+      await replica.commands.sweep(undefined, { deadlineMs: 60_000 });
+      hasCleanedUp = true;
+    }),
+  );
+  await replica.close();
+  expect(hasCleanedUp).toBe(true);
+});
+
+test("close gives up on a task that never returns", async () => {
+  const { replica } = await startCluster(1, { machine, shutdownGraceMs: 20 });
+  await new Promise<void>((started) => replica.whileLeader(() => new Promise(() => started())));
+  await replica.close();
+  expect(replica.node.status().state).toBe("stopped");
+});
