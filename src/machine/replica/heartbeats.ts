@@ -1,12 +1,14 @@
 // Detects clients that have stopped sending heartbeats. Heartbeats stay in the leader's memory; only an expiry reaches the log.
 
-import type { Term } from "../../raft/core/types.js";
-import { invalid } from "../../raft/runtime/errors.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
+import { Wakeup } from "../../util/wakeup.js";
+import { ExpiryQueue } from "./expiry-queue.js";
 import type { Replica } from "./replica.js";
-import { commandsInFlight, type LeaderContext, type LeaderTask } from "./while-leader.js";
+import type { LeaderContext, LeaderTask } from "./while-leader.js";
 
-/** Identifies a session that sends heartbeats. */
+/** Identifies a session that sends heartbeats. Keys are compared as text, so `1`, `1n` and `"1"` are the same. */
 export type SessionKey = string | number | bigint;
 
 /** The options of `trackHeartbeats`. */
@@ -19,8 +21,8 @@ export interface HeartbeatOptions<Session> {
   key(session: Session): SessionKey;
   /**
    * Removes a silent session, usually with a command. A former leader may call it too, so a repetition must be harmless. If it
-   * throws, the error is logged, and the checks pause for the backoff of `whileLeader`. Calls start 64 at a time, and no
-   * further ones while that many wait for commands of this replica.
+   * throws, the error is logged, and it is called again for that session after 0.1 to 10 seconds. A session gets one call at a time.
+   * Calls start 64 at a time, and no further ones while that many wait for commands of this replica.
    */
   expire(session: Session, options: { readonly signal: AbortSignal }): unknown;
   /** The maximum number of `expire` calls in flight. Default: no limit, so slow calls do not delay the others. */
@@ -29,16 +31,17 @@ export interface HeartbeatOptions<Session> {
 
 /** The leader task that `trackHeartbeats` has started. */
 export interface HeartbeatTracker extends LeaderTask {
-  /** Records a heartbeat. Only the leader's records count, so call it in a method that `forwardToLeader` wraps. */
+  /**
+   * Records a heartbeat. Call it in a method that `forwardToLeader` wraps.
+   * @throws RaftNodeError `notLeader` on any other node, where the heartbeat would not count
+   */
   record(key: SessionKey): void;
 }
 
 const CHECKS_PER_TIMEOUT = 10;
 const SESSIONS_PER_TURN = 8_192;
-/** This many expiries may wait for commands, so that the replica's other callers still get through. */
-const WINDOW = 64;
-/** An expiry that waits for something else leaves the window after this time. */
-const SLOW_EXPIRY_MS = 50;
+const NOT_ON_LEADER =
+  "this node is not the leader, so the heartbeat does not count: call record in a method that forwardToLeader wraps";
 
 /**
  * Expires the sessions that stop sending heartbeats, while this node is the leader. It is no lease: a session can expire just after
@@ -54,94 +57,91 @@ export function trackHeartbeats<Session>(
   }
   if (!(Number.isInteger(limit) && limit > 0) && limit !== Number.POSITIVE_INFINITY)
     throw invalid(`maxConcurrentExpiries must be a positive integer, but is ${shown(limit)}`);
+  const intervalMs = timeoutMs / CHECKS_PER_TIMEOUT;
   // Checks are counted instead of milliseconds, so that a leader that was paused does not expire every session at once.
-  let silentChecks = new Map<SessionKey, number>();
+  let silentChecks = new Map<string, number>();
   /** The counts of the check in progress, which leave out the sessions that are gone. */
   let nextChecks = silentChecks;
-  let countedTerm: Term | undefined;
-  const silenceOf = (key: SessionKey): number => silentChecks.get(key) ?? 0;
+  const isSilent = (key: string): boolean => (silentChecks.get(key) ?? 0) > CHECKS_PER_TIMEOUT;
+  const failures = failureReporter(replica);
 
-  const findSilent = async ({ signal, sleep }: LeaderContext): Promise<Session[]> => {
+  const findSilent = async ({ signal, sleep }: LeaderContext): Promise<Map<string, Session>> => {
     const sessions = [...(await options.sessions())];
     signal.throwIfAborted();
-    const silent: Session[] = [];
+    const silent = new Map<string, Session>();
     nextChecks = new Map();
     for (const [at, session] of sessions.entries()) {
       if ((at + 1) % SESSIONS_PER_TURN === 0) await sleep(0);
-      const key = options.key(session);
-      const silence = silenceOf(key) + 1;
+      const key = textOf(options.key(session));
+      const silence = (silentChecks.get(key) ?? 0) + 1;
       nextChecks.set(key, silence);
-      if (silence > CHECKS_PER_TIMEOUT) silent.push(session);
+      if (silence > CHECKS_PER_TIMEOUT) silent.set(key, session);
     }
     silentChecks = nextChecks;
     return silent;
   };
 
-  const expireAll = async (silent: readonly Session[], context: LeaderContext): Promise<void> => {
-    const errors: unknown[] = [];
-    await forEachPaced(silent, limit, context, async (session) => {
-      try {
-        // A heartbeat may have arrived meanwhile.
-        if (silenceOf(options.key(session)) > 0) await options.expire(session, { signal: context.signal });
-      } catch (error) {
-        // A session that cannot be expired must not keep the others alive.
-        if (errors.length === 0) errors.push(error);
-      }
-    });
-    if (errors.length > 0) throw errors[0];
-  };
-
+  let expiries: ExpiryQueue<Session> | undefined;
   const task = replica.whileLeader(async (context) => {
-    // The task also restarts after an error, which must not extend the timeouts.
-    if (context.term !== countedTerm) silentChecks.clear();
-    countedTerm = context.term;
-    for (;;) {
-      await context.sleep(timeoutMs / CHECKS_PER_TIMEOUT);
-      const silent = await findSilent(context);
-      if (silent.length > 0) await expireAll(silent, context);
+    const { signal, sleep } = context;
+    // The task also restarts after an error, which must neither extend the timeouts nor forget the calls in flight.
+    if (expiries?.context.signal !== signal) {
+      silentChecks.clear();
+      const expire = (session: Session): unknown => options.expire(session, { signal });
+      const onFailure = (error: unknown): void => failures.report(error, signal);
+      expiries = new ExpiryQueue(context, { limit, intervalMs, isSilent, expire, onFailure });
+    }
+    const queue = expiries;
+    try {
+      while (!signal.aborted) {
+        await sleep(intervalMs);
+        queue.beginCheck();
+        queue.endCheck(await findSilent(context));
+      }
+    } finally {
+      if (signal.aborted) await queue.settled();
     }
   });
   const record = (key: SessionKey): void => {
-    silentChecks.delete(key);
-    nextChecks.delete(key);
+    const text = textOf(key);
+    if (task.isOnLeader?.() === false) throw new RaftNodeError("notLeader", NOT_ON_LEADER);
+    silentChecks.delete(text);
+    nextChecks.delete(text);
   };
-  return { ...task, record };
+  const close = async (): Promise<void> => {
+    await Promise.all([task.close(), failures.task.close()]);
+  };
+  return { close, stop: close, [Symbol.asyncDispose]: close, record };
 }
 
-/** Calls `run`, which must not reject, for each item, as fast as the replica completes the commands that it sends, and at most `limit` at a time. */
-async function forEachPaced<T>(
-  items: readonly T[],
-  limit: number,
-  context: LeaderContext,
-  run: (item: T) => Promise<void>,
-): Promise<void> {
-  // The lowest count so far stands for the commands of other callers.
-  let others = commandsInFlight(context);
-  const hasRoom = (): boolean => {
-    const inFlight = commandsInFlight(context);
-    others = Math.min(others, inFlight);
-    return inFlight - others < WINDOW;
+function textOf(key: SessionKey): string {
+  if (typeof key === "string" || typeof key === "number" || typeof key === "bigint") return String(key);
+  throw invalid(`the key of a session must be a string, a number or a bigint, but is ${shown(key)}`);
+}
+
+interface FailureReporter {
+  readonly task: LeaderTask;
+  /** @param signal that of the run whose expiry has failed */
+  report(error: unknown, signal: AbortSignal): void;
+}
+
+/** A second task throws the errors of `expire`. They reach the log, `doctor` and the simulator as those of any task, but pause no check. */
+function failureReporter(replica: Pick<Replica, "whileLeader">): FailureReporter {
+  let first: { readonly error: unknown; readonly signal: AbortSignal } | undefined;
+  const changed = new Wakeup();
+  const task = replica.whileLeader(async ({ signal }) => {
+    const unlink = onAbortOf(signal, () => changed.wake());
+    while (!signal.aborted && first?.signal.aborted !== false) await changed.wait();
+    unlink();
+    const failure = first;
+    first = undefined;
+    if (failure?.signal.aborted === false) throw failure.error;
+  });
+  return {
+    task,
+    report(error, signal) {
+      if (first?.signal.aborted !== false) first = { error, signal };
+      changed.wake();
+    },
   };
-  const running = new Set<Promise<unknown>>();
-  const window = Math.min(WINDOW, limit);
-  /** The calls that have left the window, and still run. */
-  let outside = 0;
-  const waiting = items.entries();
-  const fillSlot = async (): Promise<void> => {
-    for (const [at, item] of waiting) {
-      // `run` itself may never wait.
-      if (at >= window) await context.sleep(0);
-      const call: Promise<unknown> = run(item).then(() => running.delete(call));
-      running.add(call);
-      do await Promise.race([call, context.sleep(SLOW_EXPIRY_MS)]);
-      while (running.has(call) && !(hasRoom() && window + outside < limit));
-      if (!running.has(call)) continue;
-      outside += 1;
-      void call.then(() => (outside -= 1));
-    }
-  };
-  // A slot fails only if the task is aborted, and then `sleep` ends the others too.
-  await Promise.allSettled(Array.from({ length: window }, fillSlot));
-  await Promise.all(running);
-  context.signal.throwIfAborted();
 }

@@ -1,7 +1,13 @@
-import { expect, test } from "vitest";
-import { defineMachine, type HeartbeatTracker, trackHeartbeats } from "../../../src/machine/index.js";
+import { expect, test, vi } from "vitest";
+import {
+  defineMachine,
+  type HeartbeatTracker,
+  type SessionKey,
+  trackHeartbeats,
+} from "../../../src/machine/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { testCluster } from "../../../src/testing.js";
+import { delay } from "../../../src/util/delay.js";
 
 const machine = defineMachine({ initial: {}, commands: { remove: { apply() {} } } });
 
@@ -104,5 +110,73 @@ test.each([1, 64, 100])("at most %i expiries run at a time if that is the limit"
     await cluster.tick(15);
     expect(held).toHaveLength(inFlight);
     for (const release of held.splice(0)) release();
+  }
+});
+
+test.each([
+  ["hangs", () => new Promise<void>(() => {}), 1, 0],
+  ["throws", () => Promise.reject(new Error("cannot expire")), 9, 1],
+])("an expiry that %s delays no later one", async (_, expireBroken, expectedCalls, failing) => {
+  await using cluster = await testCluster({ machine, size: 1, logger: SILENT });
+  const leader = await cluster.leader();
+  const sessions = new Set(["broken"]);
+  let calls = 0;
+  const expire = (name: string): unknown => {
+    if (name !== "broken") return sessions.delete(name);
+    calls += 1;
+    return expireBroken();
+  };
+  trackHeartbeats(leader, { timeoutMs: 1_000, sessions: () => sessions, key: String, expire });
+  await cluster.tick(300);
+  sessions.add("later");
+  await cluster.tick(12);
+  expect([...sessions]).toEqual(["broken"]);
+  expect([calls, leader.machine.leaderTasks.failing]).toEqual([expectedCalls, failing]);
+});
+
+test("a session is not expired again because a slow list still has it", async () => {
+  await using cluster = await testCluster({ machine, size: 1 });
+  const leader = await cluster.leader();
+  const sessions = new Set(["silent"]);
+  const expire = vi.fn((name: string) => delay(leader.clock, 150).then(() => sessions.delete(name)));
+  const list = (): Promise<string[]> => {
+    const listed = [...sessions];
+    return delay(leader.clock, 100).then(() => listed);
+  };
+  trackHeartbeats(leader, { timeoutMs: 1_000, sessions: list, key: String, expire });
+  await cluster.tick(40);
+  expect(expire).toHaveBeenCalledOnce();
+});
+
+test("a heartbeat counts whether its key is a number, a bigint or their digits", async () => {
+  await using cluster = await testCluster({ machine, size: 1 });
+  const sessions = new Set<SessionKey>([1n, 2, "3", 4n]);
+  const tracker = trackHeartbeats(await cluster.leader(), {
+    timeoutMs: 1_000,
+    sessions: () => sessions,
+    key: (session) => session,
+    expire: (session) => sessions.delete(session),
+  });
+  for (let beat = 0; beat < 4; beat += 1) {
+    for (const key of [1, "2", 3n]) tracker.record(key);
+    await cluster.tick(5);
+  }
+  expect([...sessions]).toEqual([1n, 2, "3"]);
+  // @ts-expect-error JavaScript can pass a field that does not exist.
+  expect(() => tracker.record(undefined)).toThrow("must be a string, a number or a bigint");
+});
+
+test("only the leader accepts a heartbeat, also before its task has started", async () => {
+  await using cluster = await testCluster({ machine });
+  const leader = await cluster.leader();
+  for (const node of cluster.nodes) {
+    const { record } = trackHeartbeats(node, {
+      timeoutMs: 1_000,
+      sessions: () => [],
+      key: String,
+      expire() {},
+    });
+    if (node === leader) record("broker");
+    else expect(() => record("broker")).toThrow(expect.objectContaining({ code: "notLeader" }));
   }
 });
