@@ -39,8 +39,7 @@ function refusalIn(outcome: Uint8Array): string | undefined {
 }
 
 function startCluster(): Promise<TestCluster<TestNode<Store>>> {
-  const folder = newFolder();
-  return testCluster({ size: 3, seed: 1, machine: ({ id }) => new Store(join(folder, String(id))) });
+  return testCluster({ size: 3, seed: 1, machine: ({ dir }) => new Store(dir) });
 }
 
 /** Runs the node's task and handlers. The test cluster allows a format by itself, and all of its nodes have one release. */

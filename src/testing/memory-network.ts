@@ -21,6 +21,8 @@ interface Station {
 export class MemoryNetwork {
   readonly #stations = new Map<NodeId, Station>();
   readonly #partitions = new Partitions();
+  /** The deliveries that wait for each paused node. */
+  readonly #paused = new Map<NodeId, (() => void)[]>();
   /** Return false to drop a message. */
   filter: (message: Message) => boolean = () => true;
   /** Returns the delay of the next message. Varying delays reorder messages. Default: no delay. */
@@ -89,6 +91,18 @@ export class MemoryNetwork {
     this.#stations.delete(id);
   }
 
+  /** @internal Holds back the messages for a node until `resume`. */
+  pause(id: NodeId): void {
+    if (!this.#paused.has(id)) this.#paused.set(id, []);
+  }
+
+  /** @internal */
+  resume(id: NodeId): void {
+    const deliveries = this.#paused.get(id) ?? [];
+    this.#paused.delete(id);
+    for (const deliver of deliveries) this.clock.soon(deliver);
+  }
+
   /** Returns the inbox of a connected node, so that a test can inject messages. */
   inboxOf(id: NodeId): PeerInbox {
     const station = this.#stations.get(id);
@@ -98,7 +112,7 @@ export class MemoryNetwork {
 
   #carry(from: Station, message: Message): void {
     const bytes = toBinary(MessageSchema, message);
-    this.#afterLatency(() => {
+    this.#afterLatency(message.to, () => {
       const to = this.#stations.get(message.to);
       const known =
         this.members.get(from.inbox.id)?.has(message.to) === true || from.heardFrom.has(message.to);
@@ -127,10 +141,15 @@ export class MemoryNetwork {
     });
   }
 
-  #afterLatency(deliver: () => void): void {
+  #afterLatency(to: NodeId, deliver: () => void): void {
+    const arrive = (): void => {
+      const held = this.#paused.get(to);
+      if (held === undefined) deliver();
+      else held.push(deliver);
+    };
     const delayMs = this.latencyMs();
-    if (delayMs > 0) this.clock.after(delayMs, deliver);
-    else this.clock.soon(deliver);
+    if (delayMs > 0) this.clock.after(delayMs, arrive);
+    else this.clock.soon(arrive);
   }
 
   async #carrySnapshot(from: Station, to: Station, message: Message): Promise<void> {

@@ -4,9 +4,16 @@ import type { StateContents, StateMachine } from "../../raft/runtime/ports/state
 import type { VirtualTime } from "../time/virtual-time.js";
 import { intercept } from "./intercept.js";
 
+/** Its `close` waits for the calls in flight, and closes the machine only once. */
 export function heldMachine(machine: StateMachine, time: VirtualTime): StateMachine {
+  const inFlight = new Set<Promise<unknown>>();
+  let closed: Promise<void> | undefined;
   const hold = <T>(method: string, result: T): T => {
-    if (result instanceof Promise) time.hold(`the state machine's ${method}`, result);
+    if (!(result instanceof Promise)) return result;
+    const end = (): boolean => inFlight.delete(result);
+    inFlight.add(result);
+    result.then(end, end);
+    time.hold(`the state machine's ${method}`, result);
     return result;
   };
   const heldContents = async (): Promise<StateContents | undefined> => {
@@ -22,6 +29,12 @@ export function heldMachine(machine: StateMachine, time: VirtualTime): StateMach
     },
     ...(machine.contents && { contents: () => hold("contents", heldContents()) }),
     restore: (appliedIndex, body) => hold("restore", machine.restore(appliedIndex, body)),
-    close: () => hold("close", machine.close()),
+    close: () => {
+      closed ??= hold(
+        "close",
+        Promise.allSettled(inFlight).then(() => machine.close()),
+      );
+      return closed;
+    },
   });
 }

@@ -10,7 +10,12 @@ import { TestNode } from "./test-node.js";
 /** The argument of a function that creates a state machine for a test. */
 export interface MachineContext {
   readonly id: NodeId;
-  /** Stands in for the node's disk: it is empty at the first start, and keeps its entries across crashes. */
+  /**
+   * The path of a real folder for the machine's files, which the machine must create. After a crash, it has what `kill -9` would
+   * leave. It is deleted when the cluster is closed.
+   */
+  readonly dir: string;
+  /** Stands in for the node's disk without files: it is empty at the first start, and keeps its entries across crashes. */
   readonly storage: Map<string, Uint8Array>;
 }
 

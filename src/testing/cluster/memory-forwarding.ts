@@ -6,7 +6,10 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { addressOf, type World } from "./world.js";
 
-export function memoryForwarder({ running, network }: World, from: RaftNode): LocalClientOptions["forward"] {
+export function memoryForwarder(
+  { running, network, time }: World,
+  from: RaftNode,
+): LocalClientOptions["forward"] {
   return async (address, { command, essential }, request) => {
     const leader = [...running.values()].find(({ id }) => addressOf(id) === address);
     if (leader === undefined || !network.connects(from.id, leader.id)) {
@@ -17,7 +20,12 @@ export function memoryForwarder({ running, network }: World, from: RaftNode): Lo
     const [response] = await Promise.allSettled([leader.propose(command, options)]);
     if (!running.has(leader.id) || !network.connects(leader.id, from.id))
       throw request.lost(address, undefined);
-    if (response.status === "fulfilled") return response.value;
+    if (response.status === "fulfilled") {
+      // The response reaches a real follower before the news of the commit, so the caller must not find its write there yet.
+      network.pause(from.id);
+      time.afterWaiters(() => network.resume(from.id));
+      return response.value;
+    }
     const error: unknown = response.reason;
     if (!(error instanceof RaftNodeError)) throw error;
     throw new LeaderError(error.code, error.message, error, leader.leaderAddress);

@@ -11,12 +11,15 @@ import { RaftNode } from "../../raft/runtime/raft-node.js";
 import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import type { Clock } from "../../util/clock.js";
 import type { Logger } from "../../util/logger.js";
+import { rejectingLater } from "../../util/next-turn.js";
 import { MemoryLog } from "../memory-log.js";
 import { MemorySnapshots } from "../memory-snapshots.js";
+import { drainMicrotasks } from "../time/microtasks.js";
 import { ProcessClock } from "../time/process-clock.js";
 import type { Random } from "../time/random.js";
 import { Process } from "../time/scheduler.js";
 import { heldMachine } from "./held-machine.js";
+import { MachineFolder } from "./machine-folder.js";
 import { memoryForwarder } from "./memory-forwarding.js";
 import { runUpgradeGate } from "./upgrade-gate.js";
 import type { World } from "./world.js";
@@ -35,9 +38,13 @@ export class NodeProcess {
   readonly snapshots: MemorySnapshots;
   /** The state machine's own durable storage. */
   readonly storage: Map<string, Uint8Array>;
+  readonly folder: MachineFolder;
+  /** Resolves when the state machine of this run, if it has crashed, and those of all earlier runs are closed. Never rejects. */
+  closed: Promise<unknown>;
   /** The error that has stopped the node, unless the test crashed it. */
   failure: Error | undefined;
   readonly #process: Process;
+  #machine: StateMachine | undefined;
   #raft: RaftNode | undefined;
   #client: LocalClient | undefined;
   #storageAtCrash: ReadonlyMap<string, Uint8Array> | undefined;
@@ -58,6 +65,8 @@ export class NodeProcess {
     this.log = new MemoryLog(isRestart ? { clock, recoverFrom: origin.log } : { clock, members: origin });
     this.snapshots = isRestart ? origin.snapshots : new MemorySnapshots();
     this.storage = new Map(isRestart ? origin.#storageAtCrash : undefined);
+    this.folder = isRestart ? origin.folder : new MachineFolder();
+    this.closed = isRestart ? origin.closed : Promise.resolve();
   }
 
   /** The production routing of this node's reads and writes. */
@@ -69,6 +78,7 @@ export class NodeProcess {
   async start(stateMachine: StateMachine): Promise<RaftNode> {
     const { id, world, clock, log, snapshots, random, logger } = this;
     const { raft: config, limits, compaction, comparison, leaseReads } = this.options;
+    this.#machine = heldMachine(stateMachine, world.time);
     const raft = await RaftNode.start({
       raft: config,
       limits,
@@ -81,7 +91,7 @@ export class NodeProcess {
       log,
       snapshots,
       clock,
-      stateMachine: heldMachine(stateMachine, world.time),
+      stateMachine: this.#machine,
       applyGuard: world.guard,
       transport: world.network.connect(snapshots),
       randomInt: (min, max) => random.int(min, max),
@@ -115,6 +125,7 @@ export class NodeProcess {
     this.#note("crashed");
     const reason = new Error(`node ${this.id} crashed`);
     this.#storageAtCrash = new Map(this.storage);
+    this.folder.capture();
     this.world.running.delete(this.id);
     this.world.network.disconnect(this.id);
     this.log.fail(reason);
@@ -122,16 +133,20 @@ export class NodeProcess {
     // These reject the calls in flight and close the state machine, which may hold real resources.
     this.#raft?.fail(reason);
     this.#raft?.stop().catch(() => {});
+    // That stop may wait for a timer that never fires, and a node whose start has failed has none.
+    const closing = drainMicrotasks().then(() => this.#machine?.close());
+    this.closed = Promise.allSettled([this.closed, closing]);
   }
 
   /** Makes a call on this node, and advances the time until it completes or the node crashes. */
   call<T>(request: () => Promise<T>): Promise<T> {
+    if (!this.#process.alive) {
+      const message = `node ${this.id} has crashed: after a restart, get the new one with cluster.node(${this.id})`;
+      const error = new RaftNodeError("nodeStopped", message, { outcome: "notApplied" });
+      return rejectingLater(this.clock, this.world.run(Promise.reject(error)));
+    }
     return this.world.run(
       new Promise<T>((resolve, reject) => {
-        if (!this.#process.alive) {
-          const message = `node ${this.id} has crashed: after a restart, get the new one with cluster.node(${this.id})`;
-          throw new RaftNodeError("nodeStopped", message, { outcome: "notApplied" });
-        }
         const response = request();
         const unlink = this.#process.whenEnded(() =>
           reject(new RaftNodeError("outcomeUnknown", `node ${this.id} crashed during the call`)),

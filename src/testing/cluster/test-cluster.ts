@@ -8,7 +8,7 @@ import { completeTickInterval } from "../../raft/runtime/options.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { nodeIds, requireInteger } from "../arguments.js";
 import type { MemoryNetwork } from "../memory-network.js";
-import type { Releases } from "./machine-driver.js";
+import type { MachineDriver, OpenMachine, Releases } from "./machine-driver.js";
 import { NodeProcess, type TestNodeOptions } from "./node-process.js";
 import { TestReplica } from "./test-replica.js";
 import { addressOf, World } from "./world.js";
@@ -138,14 +138,17 @@ export class TestCluster<N> implements AsyncDisposable {
     this.#world.note("network", "healed");
   }
 
-  /** Kills a node. Writes that are not durable are lost, and its calls in flight reject with `outcomeUnknown`. */
+  /**
+   * Kills a node. Writes that are not durable are lost, and its calls in flight reject with `outcomeUnknown`. Its state machine is
+   * closed to free its resources, but what that writes to `dir` or `storage` is lost too.
+   */
   crash(id: NodeId | number): void {
     const process = this.#process(id);
     this.#nodes.delete(process.id);
     process.crash();
   }
 
-  /** Crashes a node if it is running, and starts it from its durable data with a new state machine. */
+  /** Crashes a node if it is running, and starts it from its durable data with a new state machine once the old one is closed. */
   async restart(id: NodeId | number): Promise<N> {
     this.crash(id);
     const previous = this.#process(id);
@@ -186,10 +189,17 @@ export class TestCluster<N> implements AsyncDisposable {
     this.crash(removed);
   }
 
-  /** Stops all nodes and closes their state machines. The cluster itself holds no sockets, files or real timers. */
+  /** Stops all nodes, closes their state machines, and deletes each `dir`. The cluster holds no sockets or real timers. */
   async close(): Promise<void> {
     for (const id of this.#processes.keys()) this.crash(id);
-    await this.#world.time.advanceUntil(() => true, 0);
+    const { time } = this.#world;
+    const processes = [...this.#processes.values()];
+    for (const { closed } of processes) time.hold("the state machine's close", closed);
+    try {
+      await time.advanceUntil(() => true, 0);
+    } finally {
+      for (const { folder } of processes) folder.remove();
+    }
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -223,7 +233,7 @@ export class TestCluster<N> implements AsyncDisposable {
     this.#processes.set(id, process);
     const start = async (): Promise<N> => {
       const { next, previous = next } = this.#releases;
-      const opening = (this.#outdated.has(id) ? previous : next).open({ id, storage: process.storage });
+      const opening = openMachine(this.#outdated.has(id) ? previous : next, process);
       world.time.hold("the state machine's factory", opening);
       const machine = await opening;
       const node = machine.connect(process, await process.start(machine.stateMachine));
@@ -279,4 +289,14 @@ export class TestCluster<N> implements AsyncDisposable {
     if (process !== undefined) return process;
     throw new RangeError(`there is no node ${id}: the ids are 1 to ${this.#processes.size}`);
   }
+}
+
+/** Two machines must not be open on one folder, and the new one must not find what the old one has flushed in its `close`. */
+async function openMachine<N>(
+  driver: MachineDriver<N>,
+  { id, storage, folder, closed }: NodeProcess,
+): Promise<OpenMachine<N>> {
+  await closed;
+  folder.rollBack();
+  return driver.open(folder.contextFor(id, storage));
 }

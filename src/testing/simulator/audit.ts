@@ -10,6 +10,7 @@ import type { LogIndex } from "../../raft/core/types.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
+import { MachineFolder } from "../cluster/machine-folder.js";
 import type { Random } from "../time/random.js";
 import { Ambient } from "./ambient.js";
 import {
@@ -54,6 +55,7 @@ type ReplicaName = "reference" | "twin" | "restored" | "lagging" | "previous" | 
 type Replica<Subject> = OpenMachine<unknown, Subject>;
 
 export class Audit<Subject> {
+  readonly #folders = new Map<ReplicaName, MachineFolder>();
   readonly #replicas = new Map<ReplicaName, Replica<Subject>>();
 
   constructor(private readonly parts: AuditParts<Subject>) {}
@@ -88,13 +90,19 @@ export class Audit<Subject> {
     await Promise.allSettled(
       [...this.#replicas.values()].map(async ({ stateMachine }) => stateMachine.close()),
     );
+    for (const folder of this.#folders.values()) folder.remove();
   }
 
   async #replica(name: ReplicaName, ambient: Ambient): Promise<Replica<Subject>> {
-    const context = { id: name === "twin" ? 2n : 1n, storage: new Map<string, Uint8Array>() };
+    const known = this.#replicas.get(name);
+    if (known !== undefined) return known;
+    const folder = new MachineFolder();
+    this.#folders.get(name)?.remove();
+    this.#folders.set(name, folder);
+    const context = folder.contextFor(name === "twin" ? 2n : 1n, new Map());
     const { driver, previous = driver } = this.parts;
     const release = name === "previous" || name === "downgraded" ? previous : driver;
-    const replica = this.#replicas.get(name) ?? (await ambient.run(() => release.open(context)));
+    const replica = await ambient.run(() => release.open(context));
     this.#replicas.set(name, replica);
     return replica;
   }

@@ -33,6 +33,12 @@ export function readImage(dir: string, known: Image | undefined): Image | undefi
 /** Links into the folder `source` lead into the copy. */
 export function writeImage(image: Image, source: string, root: string): string {
   const dir = fs.mkdtempSync(join(root, "image-"));
+  fillFolder(dir, image, source);
+  return dir;
+}
+
+/** Writes an image of the folder `source` into the empty folder `dir`. */
+export function fillFolder(dir: string, image: Image, source: string): void {
   for (const [name, contents] of image) {
     if (contents === undefined) fs.mkdirSync(join(dir, name));
     else if (typeof contents === "string")
@@ -42,7 +48,6 @@ export function writeImage(image: Image, source: string, root: string): string {
       );
     else fs.writeFileSync(join(dir, name), contents);
   }
-  return dir;
 }
 
 /** A recursive `readdirSync` would follow links. */

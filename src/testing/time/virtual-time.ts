@@ -21,6 +21,7 @@ interface Waiter {
 export class VirtualTime extends Scheduler {
   readonly #waiters = new Set<Waiter>();
   readonly #holds = new Map<Promise<unknown>, string>();
+  readonly #afterWaiters: (() => void)[] = [];
   #isDriving = false;
   #hasNewWork = false;
 
@@ -44,6 +45,12 @@ export class VirtualTime extends Scheduler {
     work.then(release, release);
   }
 
+  /** Calls `run` at this instant, but only when no event is left, and the tests whose waits have ended have continued. */
+  afterWaiters(run: () => void): void {
+    this.#afterWaiters.push(run);
+    this.#wake();
+  }
+
   #wake(): void {
     this.#hasNewWork = true;
     if (this.#isDriving) return;
@@ -56,8 +63,11 @@ export class VirtualTime extends Scheduler {
       await drainMicrotasks();
       while (this.#hasNewWork || this.#waiters.size > 0) {
         await this.#settle();
-        if (this.#releaseWaiters()) await drainMicrotasks();
-        else if (!this.#hasNewWork && this.#waiters.size > 0) await this.step(this.#earliestLimitMs());
+        const hasReleased = this.#releaseWaiters();
+        if (hasReleased) await drainMicrotasks();
+        for (const run of this.#afterWaiters.splice(0)) run();
+        if (!hasReleased && !this.#hasNewWork && this.#waiters.size > 0)
+          await this.step(this.#earliestLimitMs());
       }
     } catch (error) {
       // With no test waiting, an unhandled rejection is the only way to report it.

@@ -1,6 +1,9 @@
 // The test cluster runs the production runtime without sockets, disk or real time.
 
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
+import { deserialize, serialize } from "node:v8";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../../src/machine/index.js";
@@ -8,7 +11,8 @@ import { encodeMessage } from "../../../src/raft/core/index.js";
 import type { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { intercept } from "../../../src/testing/cluster/intercept.js";
-import { type MachineFactory, testCluster } from "../../../src/testing.js";
+import { type MachineFactory, simulate, testCluster } from "../../../src/testing.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 import { type List, list } from "../machines.js";
 
 type ListMachine = MemoryStateMachine<List>;
@@ -20,9 +24,73 @@ test("a write on any node is applied everywhere without time passing", async () 
   const cluster = await testCluster({ machine: list });
   const { now } = cluster;
   for (const node of cluster.nodes) expect(String(await node.propose(`${node.id}`))).toBe(`${node.id}`);
+  await cluster.tick(0);
   expect([cluster.now, itemsOf(cluster)]).toEqual([now, ["123", "123", "123"]]);
   await cluster.tick(7);
   expect(cluster.now).toBe(now + 700);
+});
+
+test("a follower lacks its own write when that resolves, as a real one does, but a read has it", async () => {
+  await using cluster = await testCluster({ machine: list });
+  const follower = cluster.node(((await cluster.leader()).id % 3n) + 1n);
+  for (const command of ["a", "b", "c"]) {
+    await follower.write(command);
+    expect(follower.machine.state.items).not.toContain(command);
+  }
+  expect(await follower.read(({ state }) => state.items)).toEqual(["a", "b", "c"]);
+});
+
+/** Holds a lock on its folder while it is open, and writes its text only in `flush` and `close`. */
+class LateWriter extends TextStateMachine {
+  static readonly locked = new Set<string>();
+  readonly textAtStart: string;
+
+  constructor(readonly dir: string) {
+    super();
+    if (LateWriter.locked.has(dir)) throw new Error("the folder is locked");
+    LateWriter.locked.add(dir);
+    const file = join(dir, "state");
+    if (existsSync(file)) [this.appliedIndex, this.text] = deserialize(readFileSync(file));
+    else mkdirSync(dir, { recursive: true });
+    this.durableIndex = this.appliedIndex;
+    this.textAtStart = this.text;
+  }
+
+  flush(): void {
+    writeFileSync(join(this.dir, "state"), serialize([this.appliedIndex, this.text]));
+    this.durableIndex = this.appliedIndex;
+  }
+
+  override async close(): Promise<void> {
+    await setTimeout(5);
+    this.flush();
+    LateWriter.locked.delete(this.dir);
+  }
+}
+
+test("a node restarts on what a kill would leave in its dir, once its old machine is closed", async () => {
+  const cluster = await testCluster({ size: 1, machine: ({ dir }) => new LateWriter(dir) });
+  await cluster.node(1).propose("a");
+  cluster.node(1).machine.flush();
+  await cluster.node(1).propose("b");
+  const restarted = await cluster.restart(1);
+  expect(await restarted.read(({ textAtStart, text }) => [textAtStart, text])).toEqual(["a", "ab"]);
+  await cluster.close();
+  expect([LateWriter.locked.size, existsSync(restarted.machine.dir)]).toEqual([0, false]);
+});
+
+test("the simulator gives each of its replicas a dir of its own", async () => {
+  const dirs = new Set<string>();
+  await simulate({
+    machine: ({ dir }) => {
+      dirs.add(dir);
+      return new LateWriter(dir);
+    },
+    seeds: 1,
+    steps: 5,
+    workload: ({ node }) => node.propose("a"),
+  });
+  expect([...dirs].filter((dir) => existsSync(dir))).toEqual([]);
 });
 
 test("a write waits for the election after the leader has crashed", async () => {
@@ -73,6 +141,7 @@ test("members can be added and removed, including the leader", async () => {
   await cluster.add({ learner: true });
   await cluster.remove(old.id);
   await added.propose("b");
+  await cluster.tick(0);
   expect(itemsOf(cluster)).toEqual(["ab", "ab", "ab", "ab"]);
   const { voters, learners } = added.raft.membership;
   expect([voters, learners]).toEqual([[1n, 2n, 3n, 4n].filter((id) => id !== old.id), [5n]]);
