@@ -61,6 +61,7 @@ export class TestNode extends RawTestNode {
     const trace: TraceEvent[] = [];
     const config: ConfigInput = {
       ...PLAIN,
+      applied: storage.firstIndex() - 1n,
       randomInt: (min) => min,
       trace: (event) => trace.push(event),
       ...options.config,

@@ -31,7 +31,7 @@ export interface Config {
   readonly electionTick: number;
   /** Ticks between a leader's heartbeats. Must be greater than 0. Default 1. */
   readonly heartbeatTick: number;
-  /** The last index that the state machine has already applied. Later entries are handed out again. Default 0. */
+  /** The last index that the state machine has applied. Later entries are handed out again. Default 0, which a compacted log refuses. */
   readonly applied: LogIndex;
   /**
    * Maximum encoded size of the entries in one MsgAppend. At least one entry is always sent, so 0 means exactly one. Default 256

@@ -93,3 +93,13 @@ test.each([
   start(storage);
   expect(storage.entriesRead).toBe(read);
 });
+
+test.each([{}, { applied: 1n }, { applied: 4n }])(
+  "a log that is compacted up to 5 refuses the options %o",
+  (options) => {
+    const storage = new MemoryStorage();
+    storage.applySnapshot(snapshotOf(5n, 1n, [1n]));
+    const node = new RawNode({ ...options, id: 1n, randomInt: (min) => min }, storage);
+    expect(() => node.ready()).toThrow("restore the state from the last snapshot and pass its index");
+  },
+);
