@@ -13,7 +13,7 @@ import { summarizeTypedEntry, summarizeWrites } from "./typed-entry.js";
 /** The maximum number of bytes shown of a value. */
 const SHOWN_BYTES = 48;
 
-/** Describes an entry in one line. Never throws: undecodable data is reported as such. */
+/** Describes an entry in one line. Never throws: a membership change that is not decodable is reported as such. */
 export function summarizePayload(entry: Entry): string {
   switch (entry.entryType) {
     case EntryType.EntryConfChange:
@@ -21,7 +21,7 @@ export function summarizePayload(entry: Entry): string {
       return orUnknown(entry, () => summarizeChange(entry));
     case EntryType.EntryNormal:
       // A leader begins its term with an empty entry.
-      return entry.data.length === 0 ? "empty" : orUnknown(entry, () => summarizeCommand(entry.data));
+      return entry.data.length === 0 ? "empty" : summarizeCommand(entry.data);
     default:
       return `unknown type ${entry.entryType}, ${entry.data.length} bytes`;
   }
@@ -40,7 +40,20 @@ export function entryTypeName(type: EntryType): string {
   }
 }
 
+/** A user's state machine may use any bytes, so a command that is none of ours is no sign of damage. */
 function summarizeCommand(data: Uint8Array): string {
+  try {
+    return summarizeOurCommand(data) ?? summarizeBytes(data);
+  } catch {
+    return summarizeBytes(data);
+  }
+}
+
+function summarizeBytes(data: Uint8Array): string {
+  return `command ${shown(data)}`;
+}
+
+function summarizeOurCommand(data: Uint8Array): string | undefined {
   const writes = decodeWrites(data);
   if (writes !== undefined) return summarizeWrites(writes);
   const typed = decodeEntry(data);
@@ -84,7 +97,7 @@ function summarizeCommand(data: Uint8Array): string {
     case "checkpointLeases":
       return `checkpoint ${command.value.checkpoints.length} leases`;
     case undefined:
-      return `unknown command, ${data.length} bytes`;
+      return undefined;
   }
 }
 

@@ -267,16 +267,16 @@ describe("entry summaries", () => {
     ],
     ["escapes newlines in keys and values", encodeSet("a\nb", Buffer.from("c\nd")), /^set "a\\nb" "c\\nd"$/],
     [
-      "shows a command from a newer version as unknown",
+      "shows a command in protobuf that is not the store's as bytes",
       Buffer.of(0xf8, 0x07, 1),
-      /^unknown command, 3 bytes$/,
+      /^command 0xf80701$/,
     ],
     [
-      "shows only the first bytes of a long undecodable entry",
+      "shows only the first bytes of a long command of a user's machine",
       Buffer.alloc(99, 0xff),
-      /, 99 bytes: (ff){16}$/,
+      /^command 0x(ff){48} … 99 bytes$/,
     ],
-    ["shows an undecodable entry in hex", Buffer.from([0xff, 0xff]), /^not decodable, 2 bytes: ffff$/],
+    ["shows a user's command as text", Buffer.from("broker-1"), /^command "broker-1"$/],
   ])("%s", (_, data, shown) => {
     expect(summarizePayload(newNormalEntry(1n, 1n, new Uint8Array(data)))).toMatch(shown);
   });
