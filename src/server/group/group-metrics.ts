@@ -35,16 +35,24 @@ export function metricsPage<M extends StateMachine>(
   context: EmbedContext<M>,
   writeDiscovery: ((text: PrometheusText) => void) | undefined,
 ): () => string {
-  const { node, stateMachine, metrics } = context;
+  const { node, stateMachine, metrics, logger } = context;
   const { quotaBytes = DEFAULT_SPACE_LIMITS.quotaBytes } = options.log?.space ?? {};
   const own = prometheus?.(stateMachine, context);
+  let hasFailed = false;
   const more = (text: PrometheusText): void => {
     access.writeMetrics(text);
     monitors.machines.writeMetrics(text);
     monitors.routeMetrics.writeMetrics(text);
     writeEvictions(text, callMemory);
     writeDiscovery?.(text);
-    own?.(text);
+    try {
+      own?.(text);
+    } catch (error) {
+      // The node's own metrics matter most when the program is in trouble.
+      if (!hasFailed)
+        logger.error({ error }, "the prometheus callback threw, so /metrics lacks the rest of its metrics");
+      hasFailed = true;
+    }
   };
   return () => {
     node.internals.probeProgress();

@@ -6,6 +6,7 @@ import { PlacementClient } from "../../../src/client/store/client.js";
 import { forwardToLeader } from "../../../src/index.js";
 import type { RunningProcess } from "../../../src/server/embedded-node.js";
 import type { PlacementCenter } from "../../../src/store/server.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { startStore } from "../../store/cluster.js";
 import { errorOf, transportTo } from "../../support/calls.js";
 import { addressesFor, leaderOf, onceAllRespond, startWords } from "../../support/nodes.js";
@@ -190,4 +191,16 @@ test("the series of a removed node end", async () => {
   await onceAllRespond(() => removed.node.transferLeadership(kept.node.id));
   await onceAllRespond(() => kept.node.removeNode(removed.node.id));
   await expect.poll(aboutPeers).toEqual([]);
+});
+
+test("a prometheus callback that throws costs only its own metrics, and is logged once", async () => {
+  const members = await addressesFor(1);
+  const logger = new RecordingLogger();
+  const prometheus = () => () => expect.unreachable("the table is closed");
+  const { httpAddress } = await startWords(members[0], { members, http: "127.0.0.1:0", prometheus, logger });
+  for (let scrapes = 0; scrapes < 2; scrapes += 1) {
+    const page = await fetch(`http://127.0.0.1:${httpAddress?.port}/metrics`);
+    expect(await page.text()).toContain("raftnode_server_has_leader");
+  }
+  expect(logger.lines.filter(({ message }) => message.includes("prometheus callback"))).toHaveLength(1);
 });
