@@ -47,6 +47,8 @@ await embedRaftNode({
   members: [{ id: 1n, address }],
   stateMachine: async () => new List(),
   routes: clientRoutes,
+  // A test calls the RPCs of the peers.
+  access: { anonymous: true },
   tickIntervalMs: 50,
 });
 console.log("listening");

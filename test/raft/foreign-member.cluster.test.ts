@@ -23,6 +23,8 @@ async function mixedGroup() {
       clusterId: CLUSTER,
       members,
       routes: clientRoutes,
+      // The foreign member sends no token.
+      access: { anonymous: true },
       compaction: { snapshots: "always" },
       tickIntervalMs: 20,
       // A slow machine must not fail the test.

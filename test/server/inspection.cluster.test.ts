@@ -142,6 +142,7 @@ test("a host reports its machine, and counts commands and calls for as long as a
   const { members, callBudget, ...options } = await jobNodeOptions();
   await using host = await startRaftHost({
     ...options,
+    access: { anonymous: true },
     group: () => ({ callBudget, routes: () => (router) => router.service(Topics, { create: () => ({}) }) }),
   });
   for (const id of [1n, 2n]) {

@@ -19,7 +19,10 @@ export interface GroupOptions<M extends StateMachine> {
   readonly stateMachine: (dir: string) => M | Promise<M>;
   /** The name of the state machine's folder. `log`, `snapshots` and `groups` are reserved. Default `state`. */
   readonly stateDir?: string | undefined;
-  /** Additional services for both listeners. RaftAdminService and RaftMetricsService are always served. */
+  /**
+   * Additional services for both listeners. Without tokens, callers then get only these and the metrics, and operators need the
+   * node's local token. RaftAdminService and RaftMetricsService are always served.
+   */
   readonly routes?: ((replica: RaftGroup<M>) => (router: ConnectRouter) => void) | undefined;
   /** Called each time the group has been opened in this process, before `routes`. If it throws, the group is closed. */
   readonly onOpen?: ((group: RaftGroup<M>) => void) | undefined;
@@ -65,7 +68,7 @@ export const GROUP_OPTION_NAMES: readonly string[] = Object.keys({
 export interface SoleGroupOptions<M extends StateMachine> {
   /** @internal Returns the rules for tokens that are read-only or limited to some keys. Default: none. */
   readonly storeRules?: ((stateMachine: M) => StoreRules) | undefined;
-  /** Adds your own metrics to `/metrics`. */
+  /** Adds your own metrics to `/metrics`. If the function that writes them throws, the page has all the others. */
   readonly prometheus?:
     | ((stateMachine: M, context: EmbedContext<M>) => (text: PrometheusText) => void)
     | undefined;

@@ -1,4 +1,5 @@
-// Makes `expose` a limit for a process without tokens: gives it a local token, and a way to ask the other members for theirs.
+// Makes `expose`, `routes` and `serviceRoles` a limit for a process without tokens: gives it a local token, and a way to ask the other
+// members for theirs.
 
 import { AccessService } from "../../gen/service_pb.js";
 import { bearer } from "../../protocol/bearer.js";
@@ -10,8 +11,9 @@ import type { NodeAccess } from "../security/access.js";
 import { openLocalToken } from "../security/local-token.js";
 import type { NodeCertificates } from "../security/node-certificates.js";
 import { NO_LOCAL_TOKEN } from "../services/access/access-tokens.js";
+import { hasExposure } from "../services/exposed/exposure.js";
 import { advertisedAddress } from "./addresses.js";
-import type { ListeningOptions } from "./host-options.js";
+import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
 import type { HostNetwork } from "./peers/host-network.js";
 
 interface LimitedProcess {
@@ -27,21 +29,30 @@ interface LimitedProcess {
 /** A healthy member responds within this time. */
 const QUESTION_TIMEOUT_MS = 2_000;
 
+/** Whether a process has said what its callers may do. One without `listen` shares a server with the program's own services. */
+export function statesLimit(options: Pick<CheckedHostOptions, "listen" | "access">): boolean {
+  const hasServiceRoles = Object.keys(options.access?.serviceRoles ?? {}).length > 0;
+  return hasServiceRoles || options.listen === undefined || listsServices(options);
+}
+
+/** Whether the options of a node or a group have `expose` or `routes`. The store's routes are built in, and say nothing. */
+function listsServices(options: object): boolean {
+  const { routes, storeRules } = Object(options);
+  return (routes !== undefined && storeRules === undefined) || hasExposure(options);
+}
+
 /**
- * Call it before anything is exposed. Further calls have no effect.
+ * Call it before anything is served. It has no effect unless a limit is stated, or if the process is limited already.
+ * @param stated the options of the process, or of one of its groups
  * @throws TlsConfigInvalid if the certificates of clients would let them act as nodes
  */
-export function limitToExposed({
-  options,
-  kind,
-  logger,
-  certificates,
-  access,
-  network,
-  dialer,
-}: LimitedProcess): void {
+export function limitToExposed(
+  { options, kind, logger, certificates, access, network, dialer }: LimitedProcess,
+  stated: object,
+): void {
+  if (!statesLimit(options) && !listsServices(stated)) return;
   if (options.access?.anonymous === true) {
-    access.openAccess.check("expose");
+    if (hasExposure(stated)) access.openAccess.check("expose");
     return;
   }
   if (access.limitsCallers) return;

@@ -54,7 +54,7 @@ export interface HostOptions {
    * it has full access. Default false.
    */
   readonly insecurePeers?: boolean | undefined;
-  /** Access control. By default, callers on this machine or with a verified certificate have full access. */
+  /** Access control. By default, callers on this machine or with a verified certificate have full access, unless `expose` or `routes` limits them. */
   readonly access?: AccessOptions | undefined;
   /**
    * The origins, such as `https://app.example`, whose pages may call your own services at `http` and `clients`. Only tokens limit what

@@ -4,7 +4,7 @@ import { plainOptions } from "../../raft/core/plain-options.js";
 import { formatAddress, type HostAndPort } from "../../rpc/dialing/address.js";
 import type { Logger } from "../../util/logger.js";
 import { describeUnknownOption } from "../../util/unknown-option.js";
-import { ACCESS_ROLES, type ServiceRoles } from "../services/access/access-policy.js";
+import { ACCESS_ROLES, excludesGuests, type ServiceRoles } from "../services/access/access-policy.js";
 import { AccessConfigInvalid, type TokenTable } from "../services/access/access-tokens.js";
 import { isLoopbackHost, type TlsOptions } from "./tls.js";
 
@@ -12,7 +12,8 @@ import { isLoopbackHost, type TlsOptions } from "./tls.js";
 export interface AccessOptions {
   /**
    * Path of a TOML file of `[[token]]` tables with `name`, `roles` and `sha256`. It is reloaded while the node runs. Without it
-   * there are no tokens, and callers on this machine or with a verified certificate have full access, unless `expose` limits them.
+   * there are no tokens, and callers on this machine or with a verified certificate have full access, unless `expose`, `routes` or
+   * `serviceRoles` limits them.
    */
   readonly tokensFile?: string | undefined;
   /**
@@ -22,7 +23,10 @@ export interface AccessOptions {
   readonly peerTokenFile?: string | undefined;
   /** Gives full access to callers without a token or certificate, from any address. Default false. */
   readonly anonymous?: boolean | undefined;
-  /** The roles that may call your own services, by full service name. Each list replaces the default, `admin`. */
+  /**
+   * The roles that may call your own services, by full service name. With tokens, each list replaces the default, `admin`. Without
+   * them, callers have the roles `client` and `metrics`, and may call a service that is not listed.
+   */
   readonly serviceRoles?: ServiceRoles | undefined;
   /** How often the files are checked for changes. Default 1,000. */
   readonly reloadIntervalMs?: number | undefined;
@@ -32,8 +36,8 @@ export interface AccessSettings {
   readonly access?: AccessOptions | undefined;
   readonly tls?: TlsOptions | undefined;
   readonly insecurePeers?: boolean | undefined;
-  /** Whether the node has the option `expose`. */
-  readonly exposes?: boolean | undefined;
+  /** Whether the node has `expose`, `routes` or `serviceRoles`, or runs in the program's server. */
+  readonly statesLimit?: boolean | undefined;
   /** The addresses of this node, by option name. */
   readonly addresses: Readonly<Record<string, HostAndPort | undefined>>;
   /** Whether the cluster has, or may have, other nodes. */
@@ -91,12 +95,12 @@ export function requireAuthentication({
 }
 
 export function warnOfOpenAccess(
-  { access = {}, tls, exposes, logger }: AccessSettings,
+  { access = {}, tls, statesLimit, logger }: AccessSettings,
   tokens: TokenTable | undefined,
   peerToken: string | undefined,
 ): void {
   if (tokens === undefined) {
-    if (tls !== undefined && !hasMutualTls(tls) && exposes !== true) {
+    if (tls !== undefined && !hasMutualTls(tls) && (statesLimit !== true || access.anonymous === true)) {
       logger.warn(
         { certFile: tls.certFile, needsAction: true },
         "TLS without a CA (caFile, --tls-ca) and without tokens: traffic is encrypted, but every client that can connect may act as a node of the cluster",
@@ -138,4 +142,12 @@ export function checkAccessOptions(access: AccessOptions): void {
       'access.serviceRoles must list the roles of each service, as in { "shop.v1.Carts": ["client", "admin"] }',
     );
   }
+  // With a token file, `anonymous` is a step in the introduction of tokens.
+  if (access.anonymous !== true || access.tokensFile !== undefined) return;
+  const [reserved] =
+    Object.entries(access.serviceRoles ?? {}).find(([, roles]) => excludesGuests(roles)) ?? [];
+  if (reserved === undefined) return;
+  throw new AccessConfigInvalid(
+    `access.serviceRoles restricts ${reserved}, but access.anonymous lets every caller do everything: remove one of them`,
+  );
 }

@@ -58,7 +58,7 @@ export class NodeCertificates {
   requirePeerNames(): void {
     if (!this.clientsMayActAsNodes) return;
     throw new TlsConfigInvalid(
-      `every certificate of the CA could act as a node and copy all data, whatever tokens and expose allow: ${PEER_NAMES_REMEDY}`,
+      `every certificate of the CA could act as a node and copy all data, whatever tokens, expose and routes allow: ${PEER_NAMES_REMEDY}`,
     );
   }
 

@@ -1,8 +1,8 @@
 // Keeps the other users of the machine away from a node's data and peer token. The group keeps its rights, because sidecars and
 // Kubernetes's `fsGroup` rely on them.
 
-import { chmodSync, readdirSync, realpathSync, statSync } from "node:fs";
-import { dirname, join, normalize, sep } from "node:path";
+import { chmodSync, existsSync, mkdirSync, readdirSync, realpathSync, statSync } from "node:fs";
+import { basename, dirname, join, normalize, sep } from "node:path";
 import type { Logger } from "../../util/logger.js";
 import { AccessConfigInvalid } from "../services/access/access-tokens.js";
 
@@ -26,6 +26,35 @@ export function closeToOthers(dataDir: string, stateDir = "state"): boolean {
   const own = names.filter((name) => name === stateName || OWN_NAME.test(name));
   if (own.length === names.length && tryToClose(dataDir)) return true;
   return own.map((name) => tryToClose(join(dataDir, name))).includes(true);
+}
+
+/** Closes the node's entries that are links to somewhere else, such as a log on a disk of its own. */
+export function closeOutlyingEntries(dataDir: string): void {
+  for (const name of readdirSync(dataDir))
+    if (OWN_NAME.test(name)) closeOutlying(dataDir, join(dataDir, name));
+}
+
+/**
+ * Closes a path if a link or `..` leads it out of the data folder, whose permissions then do not cover it. A folder around the
+ * data stays open, because others may share it.
+ * @param create whether to create a missing folder, which its owner would otherwise create later, open to all
+ */
+export function closeOutlying(dataDir: string, path: string, { create = false } = {}): void {
+  if (!HAS_MODES) return;
+  try {
+    const [root, real] = [realFolder(dataDir), realFolder(path)];
+    if (real.startsWith(root) || root.startsWith(real)) return;
+    if (create) mkdirSync(path, { recursive: true });
+    tryToClose(path);
+  } catch {
+    // Whoever uses the path reports why it is not accessible.
+  }
+}
+
+/** Resolves the links in a path whose end may not exist yet. The result ends with a separator. */
+function realFolder(path: string): string {
+  if (existsSync(path)) return join(realpathSync.native(path), sep);
+  return join(realFolder(dirname(path)), basename(path), sep);
 }
 
 function tryToClose(path: string): boolean {

@@ -4,8 +4,14 @@ import type { DescService } from "@bufbuild/protobuf";
 import { CallService } from "../../gen/service_pb.js";
 import type { Logger } from "../../util/logger.js";
 import { closestWord } from "../../util/suggestion.js";
-import { BUILT_IN_SERVICES, type ServiceRoles } from "../services/access/access-policy.js";
+import {
+  BUILT_IN_SERVICES,
+  excludesGuests,
+  isUnrestrictedOwnMethod,
+  type ServiceRoles,
+} from "../services/access/access-policy.js";
 import { AccessConfigInvalid } from "../services/access/access-tokens.js";
+import type { AccessOptions } from "./access-options.js";
 import { TLS_OPTION_NAMES, type TlsOptions } from "./tls.js";
 
 const PEER_OPTION_NAMES: readonly string[] = ["certFile", "keyFile", "caFile"] satisfies (keyof NonNullable<
@@ -77,6 +83,29 @@ export function requireFullServiceNames(
       `access.serviceRoles has ${name}, which restricts nothing: list ${meant.typeName} instead, for all of its methods`,
     );
   }
+}
+
+/** The own services that a node without tokens closes to its guests. A typo in such a name would leave the service open. */
+export function reservedOwnServices({ tokensFile, serviceRoles = {} }: AccessOptions = {}): string[] {
+  if (tokensFile !== undefined) return [];
+  return Object.entries(serviceRoles)
+    .filter(([name, roles]) => excludesGuests(roles) && !OUR_SERVICES.includes(name))
+    .map(([name]) => name);
+}
+
+/** @throws AccessConfigInvalid if a reserved name is not served, and could therefore mean a service that is open to guests */
+export function requireReservedServices(served: readonly DescService[], access: AccessOptions = {}): void {
+  const unknown = reservedOwnServices(access).find((name) =>
+    served.every(({ typeName }) => typeName !== name),
+  );
+  const open = served.find(({ methods }) =>
+    methods.some((method) => isUnrestrictedOwnMethod(method, access.serviceRoles)),
+  );
+  if (unknown === undefined || open === undefined) return;
+  throw new AccessConfigInvalid(
+    `access.serviceRoles has ${unknown}, which is not served here, and leaves ${open.typeName} open to every caller: ` +
+      `correct the name, or list ${open.typeName} with ["client", "admin"]`,
+  );
 }
 
 function namesMethodOf({ typeName, methods }: DescService, given: string): boolean {

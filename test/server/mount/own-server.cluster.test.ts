@@ -220,7 +220,7 @@ test("a node with mutual TLS refuses calls that its server has not verified", as
     writeFileSync(join(folder, name), identity[name]);
     return join(folder, name);
   });
-  const { at, replica } = await single({ tls: { certFile, keyFile, caFile } });
+  const { at, replica } = await single({ tls: { certFile, keyFile, caFile, peerNames: ["node"] } });
   const [plain] = await addressesFor(1);
   const tls = { ...identity, requestCert: true, rejectUnauthorized: false };
   await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(at.address), tls));

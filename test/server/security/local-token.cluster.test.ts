@@ -12,18 +12,22 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { createClient } from "@connectrpc/connect";
+import { Readable } from "node:stream";
+import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { forwardToLeader } from "../../../src/index.js";
+import type { AccessOptions } from "../../../src/server/security/access-options.js";
 import { openLocalToken, readLocalToken } from "../../../src/server/security/local-token.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { expose, shop, startShop, startShopNode } from "../../client/database/shop.js";
-import { addressesFor, startCluster } from "../../support/nodes.js";
+import { addressesFor, quickOptions, startCluster, startHost, startWords } from "../../support/nodes.js";
+import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 
 const hasModes = process.platform !== "win32";
 
@@ -155,6 +159,53 @@ test("a member without a limit keeps the peers' RPCs open, but not the tables, u
   expect((await scan(members[0].address)).notes).toContain("expose does not cover");
   await unlimited.close();
   await expect.poll(openAccess).toBeUndefined();
+});
+
+/** Returns the codes with which a caller without a token is answered: by a service that has no handlers, and by the admin service. */
+async function codesOfGuest(address: string): Promise<string[]> {
+  const transport = transportTo(address);
+  const calls = [
+    createClient(PlacementService, transport).createTopic({}),
+    Readable.from(createClient(RaftAdminService, transport).downloadSnapshot({})).toArray(),
+  ];
+  return Promise.all(
+    calls.map((call) =>
+      call.then(
+        () => "served",
+        (error: unknown) => Code[ConnectError.from(error).code],
+      ),
+    ),
+  );
+}
+
+test.for<[string, AccessOptions, string[]]>([
+  ["routes keep the state from a caller without a token", {}, ["Unimplemented", "PermissionDenied"]],
+  [
+    "serviceRoles close a service without expose or tokens",
+    { serviceRoles: { [PlacementService.typeName]: ["admin"] } },
+    ["PermissionDenied", "PermissionDenied"],
+  ],
+  ["anonymous opens the state beside routes", { anonymous: true }, ["Unimplemented", "served"]],
+])("%s, on a node and on a host", async ([, access, codes]) => {
+  useHome();
+  const [ofNode, ofHost] = await addressesFor(2);
+  const routes = () => (router: ConnectRouter) => void router.service(PlacementService, {});
+  const node = await startWords(ofNode, { ...quickOptions([ofNode]), access, routes });
+  const group = () => ({ stateMachine: () => new TextStateMachine(), tickIntervalMs: 10, routes });
+  const host = await startHost(ofHost, { access, group });
+  for (const replica of [node, await host.createGroup({ id: 0, members: [ofHost] })])
+    await replica.write("secret", { deadlineMs: 60_000 });
+  expect(await codesOfGuest(ofNode.address)).toEqual(codes);
+  expect(await codesOfGuest(ofHost.address)).toEqual(codes);
+});
+
+test("a node in the program's own server keeps its state from the callers of that server", async () => {
+  useHome();
+  const [at] = await addressesFor(1);
+  const node = await startWords(at, { ...quickOptions([at]), listen: false, advertise: at.address });
+  const server = await SERVERS.connectNodeAdapter(node.adapterOptions(), node.address.port);
+  onTestFinished(() => server.close());
+  expect(await codesOfGuest(at.address)).toEqual(["Unimplemented", "PermissionDenied"]);
 });
 
 test("a guest's call to an own service stays a guest's at the leader, and keeps the guest's header", async () => {

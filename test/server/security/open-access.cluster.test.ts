@@ -182,8 +182,25 @@ test("a node does not start if serviceRoles lists a method beside its service", 
   await expect(startShop(options)).rejects.toThrow("restricts nothing");
 });
 
-test("serviceRoles may list similar services that this node does not serve", async () => {
+test("a typo in serviceRoles keeps a node from starting, and a group of a host from opening", async () => {
+  const { access, routes } = reserving("placement.PlacementServce");
+  const refusal = "leaves placement.PlacementService open to every caller";
+  await expect(startShop({ access, routes })).rejects.toThrow(refusal);
+  const members = await addressesFor(1);
+  const host = await startHost(members[0], { machine: shop, access, group: () => ({ routes }) });
+  await expect(host.createGroup({ id: 1, members })).rejects.toThrow(refusal);
+});
+
+test("a node does not start if anonymous would open a service that serviceRoles reserves", async () => {
+  const { access, routes } = reserving(PlacementService.typeName);
+  await expect(startShop({ access: { ...access, anonymous: true }, routes })).rejects.toThrow(
+    "remove one of them",
+  );
+});
+
+test("serviceRoles may list services that this node does not serve, if it lists those that it does", async () => {
   const similar = [
+    PlacementService.typeName,
     "placement.PlacementService2",
     "placement.PlacementService.v2.Admin",
     "shop.DatabaseService",

@@ -1,12 +1,13 @@
 // A slip in the security settings closes a node instead of opening it, and other users of the machine cannot read its files.
 
-import { chmodSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { chmodSync, mkdirSync, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { shop, startShop, startShopNode } from "../../client/database/shop.js";
 import { addressesFor, startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 
 const PEER = createToken("nodes", ["peer"]);
 
@@ -82,6 +83,32 @@ describe.runIf(process.platform !== "win32")("other users", () => {
     expect([await isMentioned(), await isMentioned()]).toEqual([false, false]);
     chmodSync(dataDir, 0o775);
     expect(await isMentioned()).toBe(true);
+  });
+
+  test.for(["state", "snapshots"])("lose the folder that the link %s leads to", async (name) => {
+    const members = await addressesFor(1);
+    const [dataDir, disk] = [openFolder(), openFolder()];
+    symlinkSync(disk, join(dataDir, name));
+    await startShopNode(members[0], members, { dataDir });
+    expect(modeOf(disk)).toBe("770");
+  });
+
+  test("lose a state folder beside the data folder, but not the folder around both", async () => {
+    const members = await addressesFor(1);
+    const around = openFolder();
+    await startShopNode(members[0], members, { dataDir: join(around, "data"), stateDir: "../data-state" });
+    expect([modeOf(around), modeOf(around, "data-state")]).toEqual(["775", expect.stringMatching(/0$/)]);
+  });
+
+  test("lose the outlying state folder of a group, even if its machine creates it only later", async () => {
+    const members = await addressesFor(1);
+    const around = openFolder();
+    const stateMachine = () => Object.assign(new TextStateMachine(), { inMemory: false });
+    const group = () => ({ stateMachine, stateDir: "../../../late" });
+    const host = await startHost(members[0], { dataDir: join(around, "data"), group });
+    await host.createGroup({ id: 7, members });
+    mkdirSync(join(around, "late"), { recursive: true });
+    expect(modeOf(around, "late")).toMatch(/0$/);
   });
 
   test.for(["node", "host"])("lose only the entries of a %s in a folder with other files", async (kind) => {

@@ -1,9 +1,9 @@
-// Limits the callers of a node that has `expose` but no tokens. A guest gets what is exposed, the metrics and the application's own
-// services. Everything else needs the local token of a member, or a node's certificate.
+// Limits the callers of a node that has `expose`, `routes` or `serviceRoles`, but no tokens. A guest gets what is exposed, the metrics
+// and the application's own services. Everything else needs the local token of a member, or a node's certificate.
 
 import { bearer } from "../../../protocol/bearer.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
-import { ACCESS_ROLES, type AccessRole } from "./access-policy.js";
+import { ACCESS_ROLES, type AccessRole, GUEST_ROLES } from "./access-policy.js";
 import { hashToken, isLocalToken, NO_LOCAL_TOKEN } from "./access-tokens.js";
 import { type Caller, type Identity, tokenOf } from "./authenticator.js";
 import { MemberTokens, type MemberTokensOptions } from "./member-tokens.js";
@@ -15,7 +15,7 @@ export interface GuestLimitOptions extends Omit<MemberTokensOptions, "ownHashes"
   readonly hasMutualTls: boolean;
 }
 
-const GUEST: Identity = { name: "a caller without a token", roles: ["client", "metrics"] };
+const GUEST: Identity = { name: "a caller without a token", roles: GUEST_ROLES };
 const GUEST_OR_NODE: Identity = { ...GUEST, roles: [...GUEST.roles, "peer"] };
 const OPERATOR: Identity = { name: "the local token", tokenName: "local", roles: ACCESS_ROLES };
 const NODE: Identity = { name: "a node", roles: ACCESS_ROLES };
