@@ -1,8 +1,9 @@
 // Compares an in-memory state with a plain list of its commands. Covers snapshots that are written long after they are pinned,
 // and buffers that the state or the node reuses.
 
+import { Readable } from "node:stream";
 import * as fc from "fast-check";
-import { expect, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import type { LogIndex } from "../../../src/raft/core/types.js";
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { StateMachineSnapshot } from "../../../src/raft/runtime/ports/state-machine.js";
@@ -229,4 +230,129 @@ test("a state's command formats reach the runtime, even after it replaces them",
     2,
     Uint8Array.of(2),
   ]);
+});
+
+const applyOne = (machine: MemoryStateMachine, text: string): string => {
+  const index = machine.appliedIndex + 1n;
+  return String(machine.apply([{ index, term: 1n, data: Buffer.from(text) }], index)[0]);
+};
+const restoreText = (machine: MemoryStateMachine, text: string): Promise<void> =>
+  machine.restore(9n, Readable.from([Buffer.from(text)]));
+
+describe("a restore that returns a value", () => {
+  const stateWith = (restore: (this: { text: string }, snapshot: Buffer) => unknown) => ({
+    text: "",
+    apply(command: Buffer): string {
+      this.text += command;
+      return this.text;
+    },
+    snapshot(): string {
+      return this.text;
+    },
+    restore,
+  });
+
+  test.for<[string, (snapshot: Buffer) => unknown, string]>([
+    ["at a start", String, ""],
+    ["in a promise", async (snapshot) => String(snapshot), ""],
+    ["on a follower that has applied commands", String, "a"],
+  ])("fails %s, if it leaves the state unchanged", async ([, restore, before]) => {
+    const machine = new MemoryStateMachine(stateWith(restore));
+    if (before !== "") applyOne(machine, before);
+    await restoreText(machine, before);
+    await expect(restoreText(machine, "ab")).rejects.toThrow("assign the value to the state");
+  });
+
+  test("works if it assigns the state too", async () => {
+    const machine = new MemoryStateMachine(
+      stateWith(function (snapshot) {
+        return Object.assign(this, { text: String(snapshot) });
+      }),
+    );
+    await restoreText(machine, "ab");
+    expect(applyOne(machine, "c")).toBe("abc");
+  });
+});
+
+describe("a state that consists only of functions", () => {
+  const SHARED = "share one state";
+  let modules = 0;
+
+  /** Returns a factory whose functions have a text of their own, as those of another program do. */
+  function factoryOver(
+    variableOf: () => { text: string },
+    stamp = (): string => "",
+  ): () => MemoryStateMachine {
+    modules += 1;
+    const source = `module ${modules}`;
+    return () => {
+      const variable = variableOf();
+      const apply = (command: Buffer): string => {
+        variable.text += command;
+        return variable.text;
+      };
+      return new MemoryStateMachine({
+        apply: Object.assign(apply, { toString: () => source }),
+        snapshot: () => `${variable.text}@${stamp()}`,
+        restore: (snapshot) => {
+          variable.text = String(snapshot).replace(/@.*/, "");
+        },
+      });
+    };
+  }
+
+  function sharedFactory(): () => MemoryStateMachine {
+    const variable = { text: "" };
+    return factoryOver(() => variable);
+  }
+
+  test("fails at its first change if another machine has the same variable, and undoes that change", async () => {
+    const open = sharedFactory();
+    const [first, second, third] = [open(), open(), open()];
+    await second.close();
+    expect(applyOne(third, "")).toBe("");
+    expect(() => applyOne(third, "a")).toThrow(SHARED);
+    await expect(restoreText(third, "b@")).rejects.toThrow(SHARED);
+    await third.close();
+    expect(applyOne(first, "c")).toBe("c");
+  });
+
+  test("is refused if its variable has the data of an open machine, which keeps them", async () => {
+    const open = sharedFactory();
+    const first = open();
+    await open().close();
+    applyOne(first, "a");
+    expect(open).toThrow(SHARED);
+    expect(applyOne(first, "b")).toBe("ab");
+  });
+
+  test("begins blank after a closed machine has used its variable", async () => {
+    const open = sharedFactory();
+    for (const command of ["a", "b", "c"]) {
+      await using machine = open();
+      expect(applyOne(machine, command)).toBe(command);
+    }
+  });
+
+  test.for(["open", "closed"])(
+    "keeps its own variable that equals that of another %s machine",
+    async (other) => {
+      const seeds = ["", "a"];
+      const open = factoryOver(() => ({ text: seeds.shift() ?? "" }));
+      const first = open();
+      applyOne(first, "a");
+      if (other === "closed") await first.close();
+      expect([applyOne(open(), "b"), applyOne(first, "c")]).toEqual(["ab", "ac"]);
+    },
+  );
+
+  test("is not taken for shared because the time in its snapshots passes", () => {
+    const times = [0, 0, 0, 0];
+    const open = factoryOver(
+      () => ({ text: "" }),
+      () => String(times.shift() ?? 1),
+    );
+    const [first, second] = [open(), open()];
+    expect([applyOne(first, ""), applyOne(first, "a"), applyOne(second, "b")]).toEqual(["", "a", "b"]);
+  });
 });
