@@ -36,7 +36,7 @@ export interface ConnectDialerOptions {
 }
 
 /** A `PeerDialer` that reaches other nodes with Connect over reused HTTP/2 sessions. */
-export class ConnectDialer implements PeerDialer {
+export class ConnectDialer implements PeerDialer, AsyncDisposable {
   readonly #dialer: Http2Dialer;
 
   constructor(options: ConnectDialerOptions = {}) {
@@ -83,6 +83,10 @@ export class ConnectDialer implements PeerDialer {
   /** Closes all sessions. Calls in flight have up to `limits.closeGraceMs` to finish. */
   close(): Promise<void> {
     return this.#dialer.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 }
 

@@ -40,7 +40,7 @@ interface PendingWrite {
 }
 
 /** A Raft log in memory, for tests. It passes `durableLogContract`. */
-export class MemoryLog implements DurableLog {
+export class MemoryLog implements DurableLog, AsyncDisposable {
   readonly storage: Storage;
   /** While true, writes stay pending until `release` is called. */
   held = false;
@@ -117,6 +117,10 @@ export class MemoryLog implements DurableLog {
     this.release();
     this.#record("log.close");
     this.#isClosed = true;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   /** Completes the oldest `count` pending writes. Default: all of them. */

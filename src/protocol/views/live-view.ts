@@ -158,6 +158,10 @@ export class LiveView implements View {
     this.#ending.abort();
   }
 
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   [Symbol.asyncIterator](): AsyncIterableIterator<ViewDifference> {
     const left = new AbortController();
     return interruptible(this.#differences(left.signal), () => left.abort());

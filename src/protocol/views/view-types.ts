@@ -87,7 +87,7 @@ export interface ViewUpdate<Tables = AnyTables> {
  * A copy of some rows of a database that keeps itself current. A loop over it first gets all rows, and then differences, which are
  * merged if the loop is slow. Leaving a loop does not close the view.
  */
-export interface View<Tables = AnyTables> extends AsyncIterable<ViewDifference<Tables>> {
+export interface View<Tables = AnyTables> extends AsyncIterable<ViewDifference<Tables>>, Disposable {
   /** The selected rows of one state that the database has had. After a final error, reading them throws that error. */
   readonly tables: { readonly [Name in keyof Tables]: ViewTable<KeyIn<Tables[Name]>, ValueIn<Tables[Name]>> };
   /** The log index of that state. */

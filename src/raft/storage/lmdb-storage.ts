@@ -21,7 +21,7 @@ export type LmdbStorageOptions = GroupLogsOptions & Omit<GroupLogOptions, "onFat
 export type LmdbStorageStats = GroupLogStats;
 
 /** The durable Raft log of a single-group node, stored in an LMDB file. */
-export class LmdbStorage implements DurableLog {
+export class LmdbStorage implements DurableLog, AsyncDisposable {
   readonly storage: Storage;
   /** The cluster and the node that own the folder. */
   readonly identity: LogIdentity;
@@ -151,5 +151,9 @@ export class LmdbStorage implements DurableLog {
 
   close(): Promise<void> {
     return this.logs.close();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 }

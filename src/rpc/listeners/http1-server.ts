@@ -51,6 +51,7 @@ export async function listenHttp1(options: Http1ServerOptions): Promise<Http1Lis
     address,
     reloadTls: reloadTlsOf(secureServer),
     close,
+    [Symbol.asyncDispose]: close,
   };
 }
 

@@ -72,7 +72,7 @@ export async function listenHttp2(options: Http2ServerOptions): Promise<Http2Lis
   });
   const address = await listenOn(server, options);
   server.on("error", (error) => logger.error({ error: describeError(error) }, "the HTTP/2 listener failed"));
-  const close = () =>
+  const closeHttp2 = () =>
     closeServer(server, {
       shutdown,
       graceMs: options.shutdownGraceMs,
@@ -81,13 +81,10 @@ export async function listenHttp2(options: Http2ServerOptions): Promise<Http2Lis
         for (const socket of sockets) socket.destroy();
       },
     });
-  return {
-    address,
-    reloadTls: reloadTlsOf(secureServer),
-    close: async () => {
-      await Promise.all([http1?.close(), close()]);
-    },
+  const close = async (): Promise<void> => {
+    await Promise.all([http1?.close(), closeHttp2()]);
   };
+  return { address, reloadTls: reloadTlsOf(secureServer), close, [Symbol.asyncDispose]: close };
 }
 
 interface Http2SessionsOptions {

@@ -40,7 +40,7 @@ export interface ListenerOptions extends ListenTarget {
 }
 
 /** A running server of either HTTP version. */
-export interface Listener {
+export interface Listener extends AsyncDisposable {
   readonly address: ListenAddress;
   /** Ends open calls with `Unavailable`, waits up to `shutdownGraceMs`, and then destroys the remaining connections. */
   close(): Promise<void>;
