@@ -8,7 +8,14 @@ import { join } from "node:path";
  * Each step replaces every `find` in its `paths`.
  * @type {{ step: string, paths: string[], find: string | RegExp, replace: string }[]}
  */
-const STEPS = [];
+const STEPS = [
+  {
+    step: "call formats.require before you rely on allowed",
+    paths: ["examples/own-state-machine/store.test.ts"],
+    find: "  await leader.compact();\n",
+    replace: "  await leader.formats.require(NEWEST_FORMAT);\n$&",
+  },
+];
 
 /** @throws if a step changes nothing in one of its files, because it is then outdated */
 export function applyUpgradeSteps(folder) {

@@ -42,9 +42,9 @@ function startCluster(): Promise<TestCluster<TestNode<Store>>> {
   return testCluster({ size: 3, seed: 1, machine: ({ dir }) => new Store(dir) });
 }
 
-/** Runs the node's task and handlers. The test cluster allows a format by itself, and all of its nodes have one release. */
+/** Runs the node's task and handlers. */
 function serve(node: TestNode<Store>): Client<typeof PlacementService> {
-  const service = { ...placement(node), heartbeat: trackBrokers(node, { require: async () => {} }) };
+  const service = { ...placement(node), heartbeat: trackBrokers(node, node.formats) };
   const transport = createRouterTransport((router) => router.service(PlacementService, service));
   return createClient(PlacementService, transport);
 }
@@ -100,6 +100,7 @@ test("a new node gets the rows and the receipts from a snapshot", async (t) => {
   t.after(() => cluster.close());
   const leader = await cluster.leader();
   for (const command of [register("a", 1), register("b", 2), createTopic("c")]) await leader.propose(command);
+  await leader.formats.require(NEWEST_FORMAT);
   await leader.compact();
 
   const added = await cluster.add();

@@ -256,8 +256,9 @@ async function converge(cluster: TestCluster<TestNode>): Promise<void> {
   await cluster.until(() => members().every((node) => node.raft.applied >= commit));
 }
 
+/** Only a machine with `enable` gets its newest version by itself. */
 function hasNewestVersion({ machine: { commandFormats } }: TestNode): boolean {
-  return commandFormats?.allowed === commandFormats?.newest;
+  return commandFormats?.enable === undefined || commandFormats.allowed === commandFormats.newest;
 }
 
 function isCausedByFault(error: unknown): boolean {

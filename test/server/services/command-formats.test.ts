@@ -3,10 +3,12 @@
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { Membership } from "../../../src/raft/runtime/membership/membership.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { CommandFormats } from "../../../src/raft/runtime/ports/state-machine.js";
 import { CommandFormatMonitor } from "../../../src/server/services/command-formats.js";
+import type { FirstUseOptions } from "../../../src/server/services/first-use.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { FakeNode } from "./fakes.js";
 
@@ -20,11 +22,12 @@ const MEMBERSHIP: Membership = {
   index: 1n,
 };
 
-const THREE_VOTERS: Membership = { ...MEMBERSHIP, voters: [1n, 2n, 3n], learners: [] };
-
 interface Setup {
   readonly idAt?: (address: string) => bigint;
-  readonly membership?: Membership;
+  /** Whether it is a user's machine, which has no `enable`. */
+  readonly isOwn?: boolean;
+  readonly hasFormats?: boolean;
+  readonly allowedOnLeader?: number;
   readonly allowed?: number;
   readonly checkProposal?: () => void;
   readonly isAllowIgnored?: boolean;
@@ -32,7 +35,14 @@ interface Setup {
 
 /** Node 1 is the leader. `reads` has the format that each other node reports, or undefined if it does not respond. */
 function monitorOf(reads: Record<string, number | "hangs" | undefined>, setup: Setup = {}) {
-  const { idAt = BigInt, membership = MEMBERSHIP, checkProposal = () => {}, isAllowIgnored = false } = setup;
+  const {
+    idAt = BigInt,
+    isOwn = false,
+    hasFormats = true,
+    allowedOnLeader = 1,
+    checkProposal = () => {},
+    isAllowIgnored = false,
+  } = setup;
   let { allowed = 1 } = setup;
   /** The timeout of each query to a member. */
   const queries: (number | undefined)[] = [];
@@ -44,9 +54,10 @@ function monitorOf(reads: Record<string, number | "hangs" | undefined>, setup: S
       return allowed;
     },
     allow: (format) => Uint8Array.of(format),
+    ...(!isOwn && { enable: async (format, leader) => void (await leader.propose(Uint8Array.of(format))) }),
   };
   const node = Object.assign(new FakeNode().lead(1n), {
-    membership,
+    membership: MEMBERSHIP,
     propose: async (data: Uint8Array) => {
       proposed.push(data);
       if (!isAllowIgnored) allowed = data[0] ?? 0;
@@ -68,8 +79,19 @@ function monitorOf(reads: Record<string, number | "hangs" | undefined>, setup: S
   const dialer = { dial, neverSent: () => true };
   const warnings: string[] = [];
   const logger = { ...SILENT, warn: (_: object, message: string) => void warnings.push(message) };
-  const monitor = new CommandFormatMonitor({ node, formats, checkProposal, dialer, clock, logger });
-  return { monitor, proposed, node, clock, queries, formats, warnings };
+  const client: FirstUseOptions["client"] = {
+    write: (command) =>
+      node
+        .propose(new Uint8Array(Buffer.from(command)))
+        .then(() => ({ index: 1n, result: new Uint8Array() })),
+    read: async <T>(reader: () => T): Promise<Awaited<T>> => {
+      allowed = Math.max(allowed, allowedOnLeader);
+      return await reader();
+    },
+  };
+  const parts = { node, client, checkProposal, dialer, clock, logger };
+  const monitor = new CommandFormatMonitor({ ...parts, formats: hasFormats ? formats : undefined });
+  return { monitor, proposed, node, clock, queries, warnings };
 }
 
 test("only formats that the oldest member reads are enabled", async () => {
@@ -158,69 +180,52 @@ test("the leader enables a format that all members read by itself, until it stop
   expect([clock.timerCount, node.listeners.size]).toEqual([0, 0]);
 });
 
-test.each<[string, Membership, Record<string, number | "hangs" | undefined>, string]>([
-  ["both others are older", THREE_VOTERS, { 2: 1, 3: 0 }, "runs an older version"],
-  ["one is older, and one is down", THREE_VOTERS, { 2: undefined, 3: 2 }, "node 3 runs an older version"],
-  ["both others are down", THREE_VOTERS, {}, "does not respond"],
-  ["only a learner reads it", MEMBERSHIP, { 2: 1, 3: 3 }, "node 2 runs an older version"],
-  [
-    "the outgoing voters are older",
-    { ...MEMBERSHIP, votersOutgoing: [1n, 3n] },
-    { 2: 3, 3: 1 },
-    "node 3 runs",
-  ],
-  ["one of three is older", THREE_VOTERS, { 2: 1, 3: 3 }, "granted"],
-  ["one of three hangs", THREE_VOTERS, { 2: "hangs", 3: 3 }, "granted"],
-])("an allowed format needs a majority that reads it, if %s", async (_, membership, reads, outcome) => {
-  const { monitor } = monitorOf(reads, { membership, allowed: 3 });
-  expect(await monitor.require(3).then(() => "granted", String)).toContain(outcome);
-});
-
-test("a node that keeps running notices the rollback of the others, and their second upgrade", async () => {
-  const reads: Record<string, number | undefined> = { 2: 3, 3: 3 };
-  const { monitor, clock, queries } = monitorOf(reads, { membership: THREE_VOTERS, allowed: 3 });
-  await Promise.all([monitor.require(3), monitor.require(3)]);
-  await monitor.require(3);
-  expect(queries).toHaveLength(2);
-
-  Object.assign(reads, { 2: 2, 3: 2 });
-  await clock.advance(2_000);
-  await expect(monitor.require(3)).rejects.toMatchObject({ reason: "unsupported" });
-  await monitor.require(2);
-  Object.assign(reads, { 2: undefined, 3: undefined });
-  await expect(monitor.require(3)).rejects.toMatchObject({ code: "proposalDropped" });
-  reads["2"] = 3;
-  await monitor.require(3);
-});
-
-test("a format that is in use stays so while the others do not respond", async () => {
-  const reads: Record<string, number | undefined> = { 2: 3, 3: 3 };
-  const { monitor, clock } = monitorOf(reads, { membership: THREE_VOTERS, allowed: 3 });
-  await monitor.require(3);
-  Object.assign(reads, { 2: undefined, 3: undefined });
-  await clock.advance(2_000);
-  await expect(monitor.require(3)).resolves.toBeUndefined();
-});
-
-test("a node that was rolled back warns once, and does not grant the newer format", async () => {
-  const { monitor, clock, warnings } = monitorOf({ 2: 4, 3: 4 }, { allowed: 4 });
+test("a format of a user's machine is allowed at its first use, by any node, and not before", async () => {
+  const { monitor, proposed, node, clock, queries } = monitorOf({ 2: 3, 3: 3 }, { isOwn: true });
   await clock.advance(10_000);
-  expect(warnings).toEqual([expect.stringContaining("newer command format than this release reads")]);
-  await expect(monitor.require(4)).rejects.toMatchObject({ code: "invalidArgument" });
+  expect([proposed, queries]).toEqual([[], []]);
+  node.lead(2n);
+  await Promise.all([monitor.require(2), monitor.require(2)]);
+  expect(proposed).toEqual([Uint8Array.of(2)]);
+});
+
+test.each<[string, Record<string, number | undefined>, object]>([
+  ["is older", { 2: 3, 3: 1 }, { reason: "unsupported" }],
+  ["does not respond", { 2: 3 }, { code: "proposalDropped" }],
+])("the first use of a format fails if a member %s", async (_, reads, error) => {
+  const { monitor, proposed } = monitorOf(reads, { isOwn: true });
+  await expect(monitor.require(2)).rejects.toMatchObject(error);
+  expect(proposed).toEqual([]);
+});
+
+test("an allowed format depends on no other member", async () => {
+  const { monitor, queries } = monitorOf({ 2: 1 }, { isOwn: true, allowed: 3 });
+  await monitor.require(3);
+  expect(queries).toEqual([]);
+});
+
+test("a node that lags catches up instead of asking a member that is down", async () => {
+  const { monitor, proposed } = monitorOf({ 2: 3 }, { isOwn: true, allowedOnLeader: 2 });
+  await monitor.require(2);
+  expect(proposed).toEqual([]);
+});
+
+test("a lost response to the command of allow does not make the caller's write look applied", async () => {
+  const { monitor, node } = monitorOf({ 2: 3, 3: 3 }, { isOwn: true });
+  node.propose = () => Promise.reject(new RaftNodeError("outcomeUnknown", "the leader has changed"));
+  await expect(monitor.require(2)).rejects.toMatchObject({ code: "proposalDropped", outcome: "notApplied" });
+});
+
+test("a machine without formats has only the first", async () => {
+  const { monitor } = monitorOf({ 2: 3, 3: 3 }, { hasFormats: false });
+  await monitor.require(1);
+  await expect(monitor.require(2)).rejects.toThrow("has no commandFormats");
 });
 
 test("a missing format is an invalid argument, which no retry can correct", async () => {
   const { monitor } = monitorOf({ 2: 3, 3: 3 }, { allowed: 3 });
   const required = Reflect.apply(monitor.require, monitor, [undefined]);
   await expect(required).rejects.toMatchObject({ code: "invalidArgument" });
-});
-
-test("a follower whose allowed format cannot be read keeps running", async () => {
-  const { node, clock, formats, warnings } = monitorOf({ 2: 3, 3: 3 }, { allowed: 3 });
-  node.lead(2n);
-  Object.defineProperty(formats, "allowed", { get: () => expect.unreachable("the store is closed") });
-  await clock.advance(10_000);
-  expect(warnings).toEqual([]);
 });
 
 test.each<[string, Setup, RegExp]>([
@@ -231,8 +236,8 @@ test.each<[string, Setup, RegExp]>([
   ],
   ["apply ignores", { isAllowIgnored: true }, /apply must raise allowed/],
 ])("if %s the command of allow, the log and require say so", async (_, setup, cause) => {
-  const { monitor, clock, warnings } = monitorOf({ 2: 3, 3: 3 }, setup);
+  const { monitor, warnings } = monitorOf({ 2: 3, 3: 3 }, { ...setup, isOwn: true });
   await expect(monitor.require(2)).rejects.toThrow(cause);
-  await clock.advance(10_000);
+  await expect(monitor.require(2)).rejects.toThrow(cause);
   expect(warnings).toEqual([expect.stringMatching(cause)]);
 });

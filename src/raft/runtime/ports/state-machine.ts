@@ -86,8 +86,8 @@ export interface StateMachine {
   query?(query: Uint8Array): Uint8Array | Promise<Uint8Array>;
 
   /**
-   * Names the kind of a command, for the report of an entry that kills the process. The name is shown without authentication, so
-   * it must not contain the command's data.
+   * Names the kind of a command, for the report of an entry at which `apply` throws or the process dies. The name is shown without
+   * authentication, so it must not contain the command's data.
    */
   commandName?(data: Uint8Array): string | undefined;
 
@@ -188,12 +188,19 @@ export interface AppendPosition {
 export interface CommandFormats {
   /** The newest format that this program reads. */
   readonly newest: number;
-  /** The newest format that may be proposed. It is part of the state, depends only on the log and never decreases. */
+  /**
+   * The newest format that may be proposed. It is part of the state, depends only on the log and never decreases. A node stops
+   * if it exceeds `newest`.
+   */
   readonly allowed: number;
-  /** Returns the command that raises `allowed`. The leader proposes it when all members can read that format. */
+  /**
+   * Returns the command that raises `allowed`, which the first `formats.require` of a format writes. Every release should return the
+   * same bytes, also for a format above its `newest`, because a node that was rolled back then stops exactly at that command.
+   */
   allow(format: number): Uint8Array;
   /**
-   * If it is present, the leader calls it instead of proposing `allow(format)`, and again later if it fails. Calls do not overlap.
+   * If it is present, the leader calls it by itself once all members read a format, and again later if it fails. Calls do not overlap.
+   * The machine must then stop by itself at a command that it does not read.
    * @hidden
    */
   enable?(format: number, leader: FormatProposer): Promise<void>;

@@ -10,6 +10,7 @@ import { NO_BYTES } from "../../../raft/core/messages.js";
 import { type GroupId, type LogIndex, maxOf } from "../../../raft/core/types.js";
 import { adviceOf, type Remedy, remedy } from "../../../raft/remedies/remedy.js";
 import type { ApplyGuard } from "../../../raft/runtime/apply/apply-guard.js";
+import { UnreadableFormat } from "../../../raft/runtime/apply/readable-format.js";
 import type { DurableLog } from "../../../raft/runtime/ports/log.js";
 import type { SnapshotStore } from "../../../raft/runtime/ports/snapshot-store.js";
 import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
@@ -324,6 +325,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
 
 /** A full or broken disk, a wrong release or a limit of this process does not count as a death in the command. */
 function isFaultOfNode(error: unknown): boolean {
-  const isKnown = [StorageFault, WrongRelease, RuntimeLimitExceeded].some((kind) => error instanceof kind);
+  const kinds = [StorageFault, WrongRelease, UnreadableFormat, RuntimeLimitExceeded];
+  const isKnown = kinds.some((kind) => error instanceof kind);
   return isKnown || (error instanceof Error && "syscall" in error);
 }

@@ -19,7 +19,7 @@ import { listContents, PINNED_VIEW, pinSnapshot } from "./views.js";
 type Results = readonly Uint8Array[];
 
 const IN_ORDER = "all nodes apply the same commands, once and in order";
-const UNUSED_BY_BARE_NODE = ["commandFormats", "isWatched"] as const;
+const UNUSED_BY_BARE_NODE = ["isWatched"] as const;
 /** Beyond the default of `hangTimeoutMs`. */
 const LONG_APPLY_SECONDS = 6;
 

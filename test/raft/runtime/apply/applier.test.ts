@@ -11,6 +11,7 @@ import { Applier, type ApplierParts } from "../../../../src/raft/runtime/apply/a
 import { fromRecord } from "../../../../src/raft/runtime/membership/membership.js";
 import { NodeMetrics } from "../../../../src/raft/runtime/metrics.js";
 import type { SnapshotReader } from "../../../../src/raft/runtime/ports/snapshot-store.js";
+import type { CommandFormats } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { delay } from "../../../../src/util/delay.js";
 import { BusyClock } from "../../../support/busy-clock.js";
@@ -333,5 +334,49 @@ describe("command duration", () => {
     const { apply } = timed(1_000);
     for (let calls = 0; calls < 5; calls += 1) await apply(2, 0);
     expect(await apply(20, 0)).toEqual([16, 4]);
+  });
+});
+
+describe("a state that allows a format above the release's newest", () => {
+  const STOP = expect.stringMatching(/^fail: .*format 2, and this release reads only up to format 1/);
+
+  /** The command at index 2 allows format 2. */
+  function rolledBack(more: Partial<CommandFormats> = {}) {
+    const stateMachine = new NotebookMachine({ appliedIndex: 1n, commands: [] });
+    const commandFormats: CommandFormats = {
+      newest: 1,
+      get allowed() {
+        return stateMachine.appliedIndex >= 2n ? 2 : 1;
+      },
+      allow: (format) => bytesOf(`c${format}`),
+      ...more,
+    };
+    const given = { stateMachine: Object.assign(stateMachine, { commandFormats }) };
+    return { ...applierOf(undefined, given), stateMachine, commandFormats };
+  }
+
+  test("stops the node before the machine gets the next command", async () => {
+    const { applier, clock, steps, stateMachine } = rolledBack();
+    applier.apply([command(2n), command(3n)]);
+    await clock.settle();
+    expect([steps, stateMachine.appliedIndex]).toEqual([[STOP], 2n]);
+  });
+
+  test("stops the node before it serves a snapshot with that state", async () => {
+    const { applier, clock, steps } = rolledBack({ allowed: 2 });
+    applier.restore(snapshotAt(5n), Promise.resolve());
+    await clock.settle();
+    expect(steps.at(-1)).toEqual(STOP);
+    expect(steps).not.toContain("adopt snapshot 5");
+  });
+
+  test("is not assumed while allowed cannot be read", async () => {
+    const { applier, clock, steps, commandFormats } = rolledBack();
+    Object.defineProperty(commandFormats, "allowed", {
+      get: () => expect.unreachable("the store is closed"),
+    });
+    applier.apply([command(2n), command(3n)]);
+    await clock.settle();
+    expect(steps.at(-1)).toBe("progressed to 3");
   });
 });
