@@ -94,6 +94,28 @@ test("the compiler says what is wrong with a definition", () => {
   ]);
 });
 
+test("the compiler asks a lone bound with several values for its prefix", () => {
+  const errors = compilerErrors(`
+    declare const next: [string, number] | undefined;
+    defineDatabase({
+      tables: { notes: table<[string, number], { a: string; b: number }>().index("both", ["a", "b"]) },
+      commands: { clear: { apply: ({ notes }) => notes.deleteBatch({ end: ["a", 1] }) } },
+      queries: {
+        page: ({ notes }) => [...notes.range({ start: next, limit: 1 })],
+        indexed: ({ notes }) => notes.index("both").count({ start: ["a", 1] }),
+        mine: ({ notes }) => notes.count({ prefix: ["a"], start: next }),
+        between: ({ notes }) => notes.count({ start: ["a", 1], end: ["a", 2] }),
+        short: ({ notes }) => notes.count({ start: ["a"] }),
+        untyped: ({ notes }) => notes.count({ start: JSON.parse("1") }),
+      },
+      views: { since: () => ({ notes: { start: ["a", 1] } }) },
+    });
+  `);
+  expect(errors).toEqual(
+    Array(4).fill(expect.stringContaining("a lone bound with several values needs a prefix")),
+  );
+});
+
 test("the compiler refuses an undefined prefix, and an index that would hide rows", () => {
   const errors = compilerErrors(`
     declare const scope: string | undefined;

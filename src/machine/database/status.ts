@@ -31,6 +31,8 @@ export function indexStatuses(
       row: rowName(table, conflict[1]),
       error: `it has the same values as row ${rowName(table, conflict[0])}`,
     };
+    const search = state === "ready" ? index.gaps?.cursor : undefined;
+    if (search !== undefined) return { name: labelOf(index), state: "building", rows: search.rows, failure };
     return { name: labelOf(index), state: failure ? "paused" : state, rows: cursor.rows, failure };
   });
   const state = allowsIndexOptions ? "building" : "waiting";

@@ -1,7 +1,7 @@
 // The types with which users describe the views of a database, and the types that are inferred from them.
 
 import type { QueryInput } from "../../protocol/typed/calls.js";
-import type { Mistake } from "../../protocol/typed/mistake.js";
+import type { Mistake, Prefixed } from "../../protocol/typed/mistake.js";
 import type { ReadonlyState } from "../definition.js";
 import type { KeyOf, KeyPrefix, ValueOf } from "../tables/table.js";
 import type { IndexesOf, IndexKey } from "./definition.js";
@@ -41,11 +41,19 @@ export type CheckedViews<Tables, Views> = {
       ? Mistake<"a view must not be async">
       : [Exclude<keyof Selected, keyof Tables>] extends [never]
         ? [UnknownOption<Selected[keyof Selected]>] extends [never]
-          ? unknown
+          ? [LoneBoundIn<Selected[keyof Selected]>] extends [never]
+            ? unknown
+            : LoneBoundIn<Selected[keyof Selected]>
           : Mistake<"a selection has only the options index, prefix, start, end and key">
         : Mistake<"a view can select only declared tables">
     : unknown;
 };
+
+type LoneBoundIn<Options> = Options extends object
+  ? unknown extends Prefixed<Options>
+    ? never
+    : Prefixed<Options>
+  : never;
 
 type UnknownOption<Options> = Options extends object
   ? Exclude<keyof Options, keyof SelectedRange<never> | "index">

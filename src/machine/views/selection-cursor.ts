@@ -4,9 +4,11 @@
 
 import type { StreamUpdate } from "../../protocol/views/view-stream.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import { type CatalogReader, findIndex, type StoredIndex } from "../database/catalog.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import type { CatalogReader, StoredIndex } from "../database/catalog.js";
+import { describeGapIn } from "../database/indexes/index-gaps.js";
 import { positionOfRecord, rowsInIndex } from "../database/indexes/index-records.js";
-import { unfinishedIndex } from "../database/indexes/unfinished-index.js";
+import { finishedIndex } from "../database/indexes/unfinished-index.js";
 import type { DurableBackend } from "../state/durable-backend.js";
 import { type Batch, RangeCursor } from "./range-cursor.js";
 import type { SelectedRange, Selection } from "./selection.js";
@@ -35,6 +37,8 @@ export class SelectionCursor {
   /** Undefined between rounds. */
   #roundIndex: LogIndex | undefined;
   #isFirst = true;
+  /** The value of `#gapWrites` at the last check. */
+  #checkedGapWrites: number | undefined;
 
   constructor(
     private readonly state: ViewedState & { readonly router: Pick<WriteRouter, "routedBytes"> },
@@ -53,7 +57,7 @@ export class SelectionCursor {
   }
 
   get hasUpdate(): boolean {
-    return this.isLoading || this.isInRound || this.#hasChanges;
+    return this.isLoading || this.isInRound || this.#hasChanges || this.#gapWrites !== this.#checkedGapWrites;
   }
 
   /** The offset of the oldest change that the cursor still needs, or infinity. */
@@ -63,10 +67,12 @@ export class SelectionCursor {
     return offset;
   }
 
-  /** @throws NotYetReadable if an index is no longer complete, or the error of the storage */
+  /** @throws NotYetReadable if an index is no longer complete, an error of `requireComplete`, or that of the storage */
   next(): StreamUpdate<StoredRow> {
     // A failure may have interrupted a command, of which the ranges then have only some rows.
     this.state.backend.requireIntact();
+    if (this.#gapWrites !== this.#checkedGapWrites) requireComplete(this.state, this.selection);
+    this.#checkedGapWrites = this.#gapWrites;
     this.#cursors ??= this.ranges.map(
       (range, at) => new RangeCursor(range, this.selection[at]?.sendsAllDeletions === true),
     );
@@ -76,6 +82,10 @@ export class SelectionCursor {
   /** Returns an update that costs nothing, and only shows that the stream is alive. */
   empty(): StreamUpdate<StoredRow> {
     return this.#update([], this.#roundIndex ?? this.state.backend.appliedIndex, false);
+  }
+
+  get #gapWrites(): number {
+    return this.ranges.reduce((sum, { gapWrites }) => sum + gapWrites, 0);
   }
 
   get #hasChanges(): boolean {
@@ -148,12 +158,16 @@ export class SelectionCursor {
 }
 
 /** Returns undefined for a range of the table itself. @throws NotYetReadable */
-export function readyIndex(
-  { catalog }: ViewedState,
-  { table, index }: SelectedRange,
-): StoredIndex | undefined {
-  if (index === undefined) return undefined;
-  const stored = findIndex(catalog.read(), index);
-  if (stored?.state !== "ready") throw unfinishedIndex(table, index.name);
-  return stored;
+function readyIndex({ catalog }: ViewedState, { index }: SelectedRange): StoredIndex | undefined {
+  return index && finishedIndex(catalog.read(), index, index.name, index.isGapless);
+}
+
+/** @throws NotYetReadable, or RaftNodeError `invalidArgument` if a range would miss a row that its index cannot hold */
+export function requireComplete(state: ViewedState, selection: Selection): void {
+  for (const range of selection) {
+    const index = readyIndex(state, range);
+    if (index === undefined || range.index?.isGapless !== true) continue;
+    const gap = describeGapIn(state.backend.access, index, range.index.name, range);
+    if (gap !== undefined) throw invalid(gap);
+  }
 }

@@ -4,6 +4,7 @@
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Cancel } from "../../util/clock.js";
 import { IntervalTree } from "../../util/interval-tree.js";
+import { gapOf } from "../database/indexes/index-gaps.js";
 import { positionOf } from "../database/indexes/index-records.js";
 import { RecordKind, weightOf } from "../records.js";
 import type { RecordSource } from "../state/record-store.js";
@@ -22,6 +23,8 @@ export interface WatchedRange {
   readonly selected: SelectedRange;
   readonly log: ChangeLog;
   lastSpan: Span;
+  /** Counts the writes of rows that the index cannot hold, and that the range may span. */
+  gapWrites: number;
   readonly listeners: Set<() => void>;
   readonly remove: Cancel;
 }
@@ -76,8 +79,10 @@ export class WriteRouter {
     const positions = positionsIn(orders, key, encodedKey, text);
     const row = new StoredRow(table, key, text);
     const offset = this.routedBytes;
-    for (const [at, order] of orders.entries())
+    for (const [at, order] of orders.entries()) {
       this.#append(order, { row, from: oldPositions[at], to: positions[at], offset });
+      if (text !== undefined && positions[at] === undefined) this.#noteGap(order, text);
+    }
     if (this.routedBytes > offset) this.routedBytes += row.bytes;
   }
 
@@ -108,6 +113,17 @@ export class WriteRouter {
     if (index !== undefined) this.routedBytes += weightOf([from ?? "", to ?? ""]);
   }
 
+  #noteGap({ index, ranges }: Order, text: string): void {
+    const gap = index?.isGapless === true ? gapOf(index, decodeValue(text)) : undefined;
+    if (gap === undefined) return;
+    ranges.visit(gap.head, (containing) => {
+      for (const range of containing) {
+        range.gapWrites += 1;
+        this.#changed.add(range);
+      }
+    });
+  }
+
   #extend(range: WatchedRange, sequence: number): void {
     if (sequence - range.lastSpan.end > MAX_GAP) {
       range.lastSpan.next = emptySpan(sequence);
@@ -135,7 +151,14 @@ export class WriteRouter {
       else this.#ordersOfTables.delete(table);
     };
     const { log } = order;
-    const range: WatchedRange = { selected, log, lastSpan: emptySpan(log.end), listeners: new Set(), remove };
+    const range: WatchedRange = {
+      selected,
+      log,
+      lastSpan: emptySpan(log.end),
+      gapWrites: 0,
+      listeners: new Set(),
+      remove,
+    };
     const removeInterval = order.ranges.add(selected, range);
     this.#ranges.set(id, range);
     return range;

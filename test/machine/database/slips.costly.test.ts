@@ -53,7 +53,7 @@ test.each<[string, TableKey[], (rows: Rows) => unknown, RegExp]>([
   ["an undefined prefix", NUMBERS, inIndex({ prefix: undefined }), /undefined prefix/],
   ["an undefined range", NUMBERS, inTable(undefined), /undefined range/],
   ["a second argument", NUMBERS, inIndex({}, { limit: 1 }), /second argument/],
-  ["a number as text", NUMBERS, inTable({ end: "2" }), /end has another type/],
+  ["a number as text", NUMBERS, inTable({ end: "2" }), /end has the string "2"/],
   ["a bigint for a number", NUMBERS, inTable({ end: 2n }), /end has another type/],
   ["a key in an array", NUMBERS, inTable({ end: [2] }), /end has another type/],
   ["a number for a tuple", TUPLES, inTable({ start: 2 }), /start has another type/],

@@ -216,7 +216,7 @@ test.each(SOURCES)(
       if (key !== "listed" && key !== "valid")
         await expect(commands.edit([name, "new", row]), `${name} ${key}`).rejects.toThrow();
     }
-    expect(await queries.indexed()).toEqual([1, 1, 0, 2]);
+    await expect(queries.indexed()).rejects.toThrow("would miss the row");
     for (const { name, key } of rows)
       await commands.edit([
         name,

@@ -16,7 +16,7 @@ import type { IndexSpec, StoredIndex } from "../catalog.js";
 import { RangeWrites, type WriteLog } from "./range-writes.js";
 
 /** With the longest key of a row and the prefix of the index, this stays below LMDB's 1,978 bytes. */
-const MAX_POSITION_BYTES = 896;
+export const MAX_POSITION_BYTES = 896;
 /** It sorts before every encoded value. */
 const NULL = "\0";
 

@@ -1,13 +1,26 @@
 // A call that reads an unfinished index is retried. That holds even if its code catches the error, as its result would be wrong.
 
 import { NotYetReadable } from "../../errors.js";
+import { type Catalog, findIndex, type IndexSpec, type StoredIndex } from "../catalog.js";
+import { areGapsKnown } from "./index-gaps.js";
 
 /** The error that was thrown to the running handler or query. They are synchronous, so one variable serves all of them. */
 let interruption: NotYetReadable | undefined;
 
-export function unfinishedIndex(table: string, index: string): NotYetReadable {
-  interruption = new NotYetReadable(`the index ${index} of table ${table} is still being built`);
-  return interruption;
+/**
+ * @param isGapless whether the reader is going to look for gaps
+ * @throws NotYetReadable until the index is complete
+ */
+export function finishedIndex(
+  catalog: Catalog,
+  spec: IndexSpec,
+  name: string,
+  isGapless: boolean,
+): StoredIndex {
+  const index = findIndex(catalog, spec);
+  if (index?.state === "ready" && (!isGapless || areGapsKnown(catalog, index))) return index;
+  interruption = new NotYetReadable(`the index ${name} of table ${spec.table} is still being built`);
+  throw interruption;
 }
 
 /** @throws NotYetReadable if the function has read an unfinished index, whatever it has returned or thrown */

@@ -39,8 +39,8 @@ export interface Batch {
 }
 
 /** Covers the records with this prefix that exist now. Leaving out later keys lets a pass end while the table grows. */
-export function cursorOver(transaction: Transaction, prefix: string): Cursor {
-  const [last] = transaction.range({ start: prefix, end: prefix + AFTER_PREFIX, reverse: true });
+export function cursorOver(transaction: Transaction, prefix: string, end = prefix + AFTER_PREFIX): Cursor {
+  const [last] = transaction.range({ start: prefix, end, reverse: true });
   return { start: prefix, end: last === undefined ? prefix : `${last[0]}\0`, rows: 0 };
 }
 

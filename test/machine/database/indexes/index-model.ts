@@ -78,6 +78,22 @@ export function select(
   return reverse === true ? found.reverse() : found;
 }
 
+/** Whether `range` must fail, because it spans a row that an index with nulls first cannot hold. The others omit such rows. */
+export function spansGap(all: readonly Row[], { fields, nulls }: Index, selection: Selection): boolean {
+  const { prefix = [], start = [], end } = selection;
+  if (nulls !== "first" || prefix.length === fields.length) return false;
+  return all.some(([, row]) => {
+    const values: unknown[] = fields.map((field) => Object(row)[field] ?? null);
+    const at = values.findIndex((value) => value !== null && partOf(value) === undefined);
+    if (at === -1) return false;
+    const head = [...values.slice(0, at), ...(typeof values[at] === "bigint" ? [2n ** 64n - 1n] : [])];
+    const beginsWith = (bound: readonly unknown[]): boolean =>
+      bound.length <= head.length && compareLists(head, bound) === 0;
+    const isAfterStart = beginsWith(start) || compareLists(head, start) > 0;
+    return beginsWith(prefix) && isAfterStart && (end === undefined || compareLists(head, end) < 0);
+  });
+}
+
 /** Returns the rows that share their value of `c` with another. */
 export function duplicates(all: readonly Row[]): Row[] {
   const sorted = select(all, { fields: ["c"] }, {});

@@ -289,7 +289,7 @@ test.each<[IndexOptions, object, string]>([
     for (const id of [3, 4, 5]) await expect(commands.write({ [id]: row })).rejects.toThrow(text);
     await commands.write({ 1: { ...row, team: "new" } });
     await commands.write({ 1: user("b"), 2: null });
-    expect(warnings).toEqual([expect.stringContaining(text)]);
+    expect(warnings).toEqual(options.unique ? [expect.stringContaining(text)] : []);
   },
 );
 

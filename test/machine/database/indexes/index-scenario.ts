@@ -28,6 +28,7 @@ import {
   rows,
   type Selection,
   select,
+  spansGap,
   selections,
   values,
 } from "./index-model.js";
@@ -120,6 +121,7 @@ function machineOf({ indexes, hasBackfill }: Release, suspects: Set<number>) {
         input: z.custom<Sweep & { call: number }>(),
         apply(tables, { call, at, reverse, writes }) {
           const index = indexes[at] ?? TABLE;
+          if (spansGap([...tables.items.range()], index, {})) return compare(tables, index, {});
           const seen = new Set<string>();
           const rowsAfter = (after?: Row): Row[] =>
             select([...tables.items.range()], index, { reverse, after }).filter(
@@ -144,6 +146,7 @@ function machineOf({ indexes, hasBackfill }: Release, suspects: Set<number>) {
         apply(tables, { at, selection, limit }) {
           const index = indexes[at] ?? TABLE;
           const [before, options] = [[...tables.items.range()], optionsOf(index, selection)];
+          if (spansGap(before, index, options)) return [];
           const due = select(before, index, options).slice(0, limit);
           const count = deleteUnlessMistaken(sourceOf(tables, index), { ...options, limit });
           if (count === undefined) return [];
@@ -160,9 +163,11 @@ function machineOf({ indexes, hasBackfill }: Release, suspects: Set<number>) {
     },
     queries: {
       all: ({ items, visits }) => ({ items: [...items.range()], visits: [...visits.range()] }),
-      page: (tables, { index, options }: { index: Index; options: object }) => [
-        ...sourceOf(tables, index).range(options),
-      ],
+      /** Returns undefined if the range has to fail. */
+      page: (tables, { index, options }: { index: Index; options: Selection & { limit?: number } }) =>
+        spansGap([...tables.items.range()], index, options)
+          ? compare(tables, index, options)
+          : [...sourceOf(tables, index).range(options)],
     },
     ...(hasBackfill && { backfills: { count } }),
     changeHistory: { maxChanges: 0 },
@@ -179,9 +184,21 @@ function deleteUnlessMistaken(source: Source, options: object): number | undefin
   }
 }
 
-function compare(tables: { readonly items: Pick<Source, "range"> }, index: Index, options: Selection): void {
+function requireRefusal(read: () => unknown): undefined {
+  try {
+    read();
+  } catch (error) {
+    if (String(error).includes("would miss the row")) return;
+    throw error;
+  }
+  assert.fail("a range has missed a row");
+}
+
+function compare(tables: { readonly items: Pick<Source, "range"> }, index: Index, options: Selection): undefined {
   const source = sourceOf(tables, index);
-  const expected = select([...tables.items.range({})], index, options);
+  const all = [...tables.items.range({})];
+  if (spansGap(all, index, options)) return requireRefusal(() => source.range(options));
+  const expected = select(all, index, options);
   assert.deepEqual([...source.range(options)], expected);
   assert.equal(source.count(options), expected.length);
   assert.equal(source.count({ ...options, limit: 3 }), Math.min(expected.length, 3));
@@ -317,9 +334,9 @@ class Scenario implements AsyncDisposable {
     const before = await queries.all(undefined, PATIENT);
     const seen: Row[] = [];
     for (let page = 0; seen.length === page * limit; page += 1) {
-      seen.push(
-        ...(await queries.page({ index, options: { ...options, limit, after: seen.at(-1) } }, PATIENT)),
-      );
+      const rows = await queries.page({ index, options: { ...options, limit, after: seen.at(-1) } }, PATIENT);
+      if (rows === undefined) return;
+      seen.push(...rows);
       await this.write(id, writes.slice(page, page + 1));
     }
     const rewritten = await this.#visitsSince(id, before.visits);
@@ -359,8 +376,10 @@ class Scenario implements AsyncDisposable {
         String(node.stateMachine.database?.catalog.indexes.map(({ state }) => state));
       await this.cluster.until(() => states() === String(stored.map(() => "ready")));
       const { items, visits } = await node.queries.all(undefined, PATIENT);
-      for (const index of indexes)
-        assert.deepEqual(await node.queries.page({ index, options: {} }, PATIENT), select(items, index, {}));
+      for (const index of indexes) {
+        const expected = spansGap(items, index, {}) ? undefined : select(items, index, {});
+        assert.deepEqual(await node.queries.page({ index, options: {} }, PATIENT), expected);
+      }
       const visited = new Set(visits.map(([key]) => idOf(key)));
       assert.deepEqual(
         [

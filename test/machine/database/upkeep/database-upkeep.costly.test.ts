@@ -156,18 +156,17 @@ test("a range refuses bounds and rows of the wrong shape", async () => {
   expect(() => jobs.range(Object({ after: 5 }))).toThrow("[key, value] row");
   expect(() => jobs.index("byQueue").range({ after: [5, { due: 1 }] })).toThrow("has the fields queue, due");
   expect(() => Object(plain.jobs).index("byDay", ["due.day"])).toThrow("nested field");
-  expectTypeOf(jobs.index("byQueue").range({ end: ["a", 5] })).toEqualTypeOf<
+  expectTypeOf(jobs.index("byQueue").range({ prefix: [], end: ["a", 5] })).toEqualTypeOf<
     IterableIterator<[number, Job]>
   >();
 });
 
 test.each([
-  ["2030-01-0?", []],
+  ["2030-01-0?", false],
   // That is also what a Date looks like after it has travelled as JSON.
-  ["2030-01-0?T00:00:00.000Z", [expect.stringContaining("convert it back to a Date")]],
-])("a page follows a row whose string %s has become a Date", async (pattern, expected) => {
-  const { warnings, logger } = recorder();
-  await using cluster = await testCluster({ machine: withIndex, size: 1, logger });
+  ["2030-01-0?T00:00:00.000Z", true],
+])("a page follows the cursor of a row whose string %s has become a Date", async (pattern, isAmbiguous) => {
+  await using cluster = await testCluster({ machine: withIndex, size: 1 });
   const { commands, queries, machine } = await cluster.leader();
   const rowOf = (key: number): [number, Job] => [
     key,
@@ -179,9 +178,10 @@ test.each([
   ];
   await commands.write([rowOf(1), rowOf(2), converted(1), converted(3)]);
   await queries.keysIn("a");
-  for (const _ of [1, 2])
-    expect([...machine.state.jobs.index("byQueue").range({ after: rowOf(1) })]).toEqual([rowOf(2)]);
-  expect(warnings).toEqual(expected);
+  const index = machine.state.jobs.index("byQueue");
+  expect([...index.range({ after: index.cursor(rowOf(1)) })]).toEqual([rowOf(2)]);
+  if (isAmbiguous) expect(() => index.range({ after: rowOf(1) })).toThrow("pass cursor(row)");
+  else expect([...index.range({ after: rowOf(1) })]).toEqual([rowOf(2)]);
 });
 
 test.each([
@@ -238,18 +238,11 @@ describe.each([1, 3_000])("with indexed values of %i bytes", (length) => {
 });
 
 test.each([2n ** 64n, new Date(Number.NaN), Number.NaN, null])(
-  "the build of an index omits an existing row with %s, and warns once",
+  "a range fails instead of missing an existing row with %s",
   async (due) => {
-    const { warnings, logger } = recorder();
-    await using cluster = await testCluster({
-      machine: withIndex,
-      upgradeFrom: withoutIndex,
-      size: 1,
-      logger,
-    });
+    await using cluster = await testCluster({ machine: withIndex, upgradeFrom: withoutIndex, size: 1 });
     await cluster.node(1).commands.write([1, 2].map((key) => [key, Object({ queue: "a", due })]));
-    expect(await (await cluster.upgrade(1)).queries.keysIn("a")).toEqual([]);
-    expect(warnings).toEqual([expect.stringContaining("byQueue of table jobs omits a row")]);
+    await expect((await cluster.upgrade(1)).queries.keysIn("a")).rejects.toThrow("would miss the row 1");
   },
 );
 

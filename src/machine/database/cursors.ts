@@ -1,0 +1,73 @@
+// Positions that travel as text. JSON and URLs turn numbers, bigints and dates into strings, which sort after all of those, so a page
+// would skip or repeat rows. A cursor keeps the types, and a string that may have lost its type is refused.
+
+import { hash32 } from "../../util/hash32.js";
+import { shown } from "../../util/shown.js";
+import { encodePart } from "../tables/table-keys.js";
+
+/** The first bytes of encoded values. */
+const NUMERIC_TYPES = [0, 0n].map((value) => encodePart(value).charAt(0));
+export const STRING_TYPE = encodePart("").charAt(0);
+
+const NUMERIC_TEXT = /^(-?\d+(\.\d+)?(e[+-]\d+)?|-?Infinity|true|false)$/;
+
+/** The rows of a table or an index, in their order. */
+export interface Order {
+  encode(values: readonly unknown[]): string;
+  /** Whether the position of a row begins with this text. */
+  hasRowAt(beginning: string): boolean;
+}
+
+/** @param owner names the table or index */
+export function encodeCursor(owner: string, position: string): string {
+  return `${checksumOf(owner, position)}.${Buffer.from(position, "latin1").toString("base64url")}`;
+}
+
+/** Returns the position. @throws TypeError if the text is damaged, or is no cursor of this owner */
+export function decodeCursor(owner: string, cursor: string): string {
+  const position = Buffer.from(cursor.slice(cursor.indexOf(".") + 1), "base64url").toString("latin1");
+  if (encodeCursor(owner, position) === cursor) return position;
+  throw new TypeError(
+    `after must be a [key, value] row, or cursor(row) of ${owner}, but is ${shown(cursor)}`,
+  );
+}
+
+function checksumOf(owner: string, position: string): string {
+  return (hash32(position, hash32(owner)) >>> 0).toString(36);
+}
+
+export function isDateInJson(value: unknown): value is string {
+  return typeof value === "string" && value.endsWith("Z") && new Date(value).toJSON() === value;
+}
+
+/**
+ * A bound may be such a string if rows have strings in its place. `after` must be exact, so no row may have a number there.
+ * @param given a key, or the values of an index
+ * @throws TypeError
+ */
+export function requireStoredTypes(
+  option: "prefix" | "start" | "end" | "after",
+  given: unknown,
+  order: Order,
+): void {
+  const values: readonly unknown[] = Array.isArray(given) ? given : [given];
+  for (const [at, value] of values.entries()) {
+    if (typeof value !== "string" || !(NUMERIC_TEXT.test(value) || isDateInJson(value))) continue;
+    const head = Array.isArray(given) ? order.encode(values.slice(0, at)) : "";
+    if (option !== "after" && order.hasRowAt(head + STRING_TYPE)) continue;
+    if (!NUMERIC_TYPES.some((type) => order.hasRowAt(head + type))) continue;
+    const alternative = option === "after" ? ", or pass cursor(row)" : "";
+    throw new TypeError(
+      `${option} has the string ${shown(value)} where rows have another type, such as numbers or dates: convert it back${alternative}`,
+    );
+  }
+}
+
+/** @throws TypeError */
+export function requireBoundTypes(
+  range: Readonly<Record<"prefix" | "start" | "end", unknown>>,
+  order: Order,
+): void {
+  for (const option of ["prefix", "start", "end"] as const)
+    if (range[option] !== undefined) requireStoredTypes(option, range[option], order);
+}
