@@ -80,6 +80,16 @@ const FORMATS = [
       "checkedRanges",
     ],
   },
+  {
+    format: 8,
+    features: [
+      // A session keeps the fingerprint of a command, and refuses another one with the same number. A database enables this format
+      // too, with its first command from a remote client or with an idempotency key.
+      "checkedIds",
+      // A handler or a migration fails on a lone tuple bound without a prefix.
+      "prefixedBounds",
+    ],
+  },
 ] as const;
 
 export type Feature = (typeof FORMATS)[number]["features"][number];
@@ -87,7 +97,7 @@ export type Feature = (typeof FORMATS)[number]["features"][number];
 export const NEWEST_FORMAT = Math.max(...FORMATS.map(({ format }) => format));
 
 /** The format that machines which replicate commands enable by themselves. */
-export const NEWEST_COMMAND_FORMAT = 7;
+export const NEWEST_COMMAND_FORMAT = 8;
 
 /** Returns a version for a sentence. */
 export function versionName(version: number): string {
@@ -124,6 +134,11 @@ export function isSupportedFormat(format: number): boolean {
 /** Whether only a database enables the format. */
 export function isDatabaseFormat(format: number): boolean {
   return format === formatWith("database") || format === formatWith("indexOptions");
+}
+
+/** Whether a setup entry with this format has an effect on a database. */
+export function appliesToDatabase(format: number): boolean {
+  return isDatabaseFormat(format) || hasFeature(format, "checkedIds");
 }
 
 /**

@@ -12,6 +12,7 @@ import type { AppliedCommand } from "../feed/change-history.js";
 import { unvalidatedCodec } from "../input/input.js";
 import { decodeWrites } from "../ledger/writes-entry.js";
 import type { CompiledCommand, Machine } from "../machine.js";
+import { hasClientId } from "../sending/client-id.js";
 import type { CommandRoute, NodeLink } from "../sending/command-request.js";
 import { type CommandOptions, CommandSender } from "../sending/command-sender.js";
 import { EngineBinding } from "../sending/engine-binding.js";
@@ -54,10 +55,19 @@ export class DatabaseBinding extends EngineBinding {
   override send(command: CompiledCommand, input: unknown, options?: CommandOptions): Promise<unknown> {
     try {
       if (options !== undefined) requireCommandOptions(options);
+      if (options?.idempotencyKey !== undefined || hasClientId(options)) this.#wantCheckedIds();
       return super.send(command, input, options);
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  /** A database that never gets such a command keeps its format. */
+  #wantCheckedIds(): void {
+    const { database } = this;
+    if (database.wantsCheckedIds) return;
+    database.wantsCheckedIds = true;
+    if (!database.hasCheckedIds) this.setup.repeat();
   }
 
   override runQuery<Result>(name: string, run: () => Result): Result {

@@ -41,7 +41,7 @@ export interface CommandEntry {
   readonly idempotencyKey: string;
   readonly name: string;
   readonly payload: Buffer;
-  /** The hash of the caller's input, which the calling node adds to a command with an idempotency key. */
+  /** The hash of the caller's input, which the calling node adds to a command with an idempotency key, or with a remote client's ID. */
   readonly fingerprint: string | undefined;
   /** The `Machine.since` of the definition whose schema has produced the payload. Undefined before format 3. */
   readonly parsedBy: number | undefined;

@@ -37,7 +37,7 @@ export class MoveInSubmitter extends CommandSubmitter {
 
   override async setUp(preparation: Preparation): Promise<boolean> {
     if (this.#mayBeginAsDatabase) await this.#begin(preparation);
-    return super.setUp(preparation);
+    return this.engine.backend.ledger.isDatabase ? this.next.setUp(preparation) : super.setUp(preparation);
   }
 
   /** Makes a new group a database at once if a member needs that, or may soon. */

@@ -15,3 +15,7 @@ export class SessionExpired extends RaftNodeError {
     super("proposalDropped", `the session of command ${command} has expired`);
   }
 }
+
+export function hasClientId(options: OptionsWithId | undefined): boolean {
+  return options?.[CLIENT_ID] !== undefined;
+}

@@ -74,6 +74,11 @@ export class GroupSetup {
       throw new NotYetReadable("this node is comparing its clock with those of the other members");
   }
 
+  /** Makes the next commands wait for another preparation. */
+  repeat(): void {
+    this.#isSetUp = false;
+  }
+
   /** Returns a promise if a command has to wait. Concurrent commands share it, and continue in their order. */
   prepare(command: CommandRequest): Promise<void> | undefined {
     const isReady = this.#isSetUp && this.#clock.isCompared;

@@ -46,6 +46,8 @@ const FORMATS = [
     features: ["dryRuns", "spaceAlarms", "revisionTimes"],
     limits: { maxTxnParts: 25_000, maxReadBytes: 256 * MIB },
   },
+  // Sessions record a checksum of each write, and refuse another write with the same number.
+  { format: 8, features: ["checkedIds"], limits: {} },
 ] as const satisfies readonly Format[];
 
 interface Format {

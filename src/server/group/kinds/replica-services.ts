@@ -67,7 +67,10 @@ async function surveyProcesses(
   const reports = await Promise.all(others.map((id) => peers.of(id, membership.addresses.get(id))));
   // Only the decision for a newer format depends on every member.
   const formats = reports.map((report) => report?.format ?? 1);
-  const allowsNewer = commonCommandFormat(stateMachine.machine, formats) > stateMachine.ledger.format;
+  const { machine, ledger, database } = stateMachine;
+  const allowsNewer =
+    commonCommandFormat(machine, formats) > ledger.format ||
+    (database?.wantsCheckedIds === true && !database.hasCheckedIds);
   const isComplete = !allowsNewer || ((await knowsAllMembers(node)) && node.membership === membership);
   return isComplete ? reports : [...reports, undefined];
 }

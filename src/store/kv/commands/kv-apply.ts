@@ -10,6 +10,7 @@ import {
   KvResultSchema,
   SessionProblem,
 } from "../../../gen/records/store_pb.js";
+import { REUSED_ID } from "../../../machine/ledger/bound-outcomes.js";
 import { assertNever } from "../../../raft/core/errors.js";
 import type { Command } from "../../../raft/runtime/ports/state-machine.js";
 import type { Work } from "../../../util/work.js";
@@ -24,6 +25,7 @@ import { checkpointLeases, grantLease, revokeLease } from "./kv-lease-commands.j
 import { encodeAnyResult, encodeResult, newResult } from "./kv-result.js";
 import { applyTxn } from "./kv-service-txn.js";
 import type { KvView } from "./kv-view.js";
+import { requestChecksumOf } from "./request-checksum.js";
 
 /**
  * Applies one encoded KvCommand and returns the encoded KvResult. It is deterministic and accepts any input: malformed commands
@@ -41,7 +43,9 @@ export function* applyEncodedCommand(
   const problem = commandProblem(command, view.commandFormat);
   if (problem !== undefined) return encodeResult(rejection(view, problem));
   const { writeId } = command;
-  const admission = writeId && sessions.admit(writeId);
+  const requestChecksum =
+    writeId && hasFeature(view.commandFormat, "checkedIds") ? requestChecksumOf(command, data) : undefined;
+  const admission = writeId && sessions.admit(writeId, requestChecksum);
   // A denial is not recorded in the session, and does not replace the result of an earlier attempt.
   const denial =
     admission === undefined || admission.kind === "new" ? commandDenial(view, command) : Denial.NONE;
@@ -52,6 +56,8 @@ export function* applyEncodedCommand(
   switch (admission.kind) {
     case "known":
       return admission.result;
+    case "reused":
+      return encodeResult(rejection(view, REUSED_ID));
     case "expired":
       return encodeResult(
         create(KvResultSchema, { revision: view.revision, sessionProblem: SessionProblem.EXPIRED }),
@@ -59,7 +65,7 @@ export function* applyEncodedCommand(
     case "new": {
       const result = yield* encodeAnyResult(yield* apply(view, command, index, term));
       const keepsForgottenRevision = hasFeature(view.commandFormat, "linkedSessions");
-      sessions.record(writeId, index, view.revision, result, { keepsForgottenRevision });
+      sessions.record(writeId, index, view.revision, result, { keepsForgottenRevision, requestChecksum });
       return result;
     }
     default:

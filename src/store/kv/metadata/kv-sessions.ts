@@ -37,7 +37,15 @@ const LIMITS: SessionLimits = {
   maxBytesPerSession: Number.POSITIVE_INFINITY,
 };
 
-export type Admission = SessionAdmission<Uint8Array>;
+/** A `reused` id belongs to another write. */
+export type Admission = SessionAdmission<Uint8Array> | { readonly kind: "reused" };
+
+interface KeptResult {
+  readonly result: Uint8Array;
+  /** The length of `result`, which the limits count. */
+  readonly length: number;
+  readonly requestChecksum: number | undefined;
+}
 
 /** Returns an error message, or undefined if the write id is valid. */
 export function writeIdProblem({ clientId, sequence, finishedBelow }: WriteId): string | undefined {
@@ -49,8 +57,14 @@ export function writeIdProblem({ clientId, sequence, finishedBelow }: WriteId): 
   return undefined;
 }
 
+interface RecordOptions {
+  /** It is false for old command formats, whose sessions ignore that there may have been an earlier one. */
+  readonly keepsForgottenRevision?: boolean;
+  readonly requestChecksum?: number | undefined;
+}
+
 export class KvSessions {
-  readonly #sessions: Sessions<Uint8Array>;
+  readonly #sessions: Sessions<KeptResult>;
   #dirty = new Set<string>();
 
   /** @param limits is for tests: in a cluster, every node must have the same limits */
@@ -77,20 +91,23 @@ export class KvSessions {
     this.#dirty = new Set();
   }
 
-  admit(id: WriteId): Admission {
-    return this.#sessions.admit(namedId(id));
+  /** @param requestChecksum is compared if the first write with this id has recorded one */
+  admit(id: WriteId, requestChecksum?: number): Admission {
+    const admission = this.#sessions.admit(namedId(id));
+    if (admission.kind !== "known") return admission;
+    const { result, requestChecksum: first = requestChecksum } = admission.result;
+    return requestChecksum === undefined || requestChecksum === first
+      ? { kind: "known", result }
+      : { kind: "reused" };
   }
 
-  /**
-   * Records the result of a `new` write.
-   * @param keepsForgottenRevision is false for old command formats, whose sessions ignore that there may have been an earlier one
-   */
+  /** Records the result of a `new` write. */
   record(
     id: WriteId,
     index: bigint,
     revision: bigint,
     result: Uint8Array,
-    { keepsForgottenRevision = true }: { readonly keepsForgottenRevision?: boolean } = {},
+    { keepsForgottenRevision = true, requestChecksum }: RecordOptions = {},
   ): void {
     // The result may be a view of the buffer pool, which the session must not retain.
     const kept = result.length <= MAX_KEPT_RESULT_BYTES ? new Uint8Array(result) : answerLost(revision);
@@ -98,7 +115,7 @@ export class KvSessions {
       namedId(id),
       index,
       revision,
-      kept,
+      { result: kept, length: kept.length, requestChecksum },
       keepsForgottenRevision ? this.forgottenRevision : 0n,
     );
   }
@@ -124,16 +141,25 @@ function namedId({ clientId, sequence, finishedBelow, knownRevision }: WriteId):
   return { session: nameOf(clientId), sequence, finishedBelow, knownRevision };
 }
 
-function decodeSession(body: Uint8Array): readonly [string, Session<Uint8Array>] {
+function decodeSession(body: Uint8Array): readonly [string, Session<KeptResult>] {
   const stored = fromBinary(KvSessionSchema, body);
   const { clientId, forgottenRevision, finishedBelow, lastIndex, lastRevision } = stored;
-  const results = new Map(stored.results.map(({ sequence, result }) => [sequence, result]));
+  const results = new Map(
+    stored.results.map(({ sequence, result, requestChecksum }) => [
+      sequence,
+      { result, length: result.length, requestChecksum },
+    ]),
+  );
   return [nameOf(clientId), { results, forgottenRevision, finishedBelow, lastIndex, lastRevision }];
 }
 
-function encodeSession(clientId: Uint8Array, session: Session<Uint8Array>): Uint8Array {
+function encodeSession(clientId: Uint8Array, session: Session<KeptResult>): Uint8Array {
   const { forgottenRevision, finishedBelow, lastIndex, lastRevision } = session;
-  const results = [...session.results].map(([sequence, result]) => ({ sequence, result }));
+  const results = [...session.results].map(([sequence, { result, requestChecksum }]) => ({
+    sequence,
+    result,
+    requestChecksum,
+  }));
   const stored = { clientId, forgottenRevision, finishedBelow, lastIndex, lastRevision, results };
   return toBinary(KvSessionSchema, create(KvSessionSchema, stored));
 }

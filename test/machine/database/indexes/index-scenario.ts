@@ -28,8 +28,8 @@ import {
   rows,
   type Selection,
   select,
-  spansGap,
   selections,
+  spansGap,
   values,
 } from "./index-model.js";
 
@@ -194,7 +194,11 @@ function requireRefusal(read: () => unknown): undefined {
   assert.fail("a range has missed a row");
 }
 
-function compare(tables: { readonly items: Pick<Source, "range"> }, index: Index, options: Selection): undefined {
+function compare(
+  tables: { readonly items: Pick<Source, "range"> },
+  index: Index,
+  options: Selection,
+): undefined {
   const source = sourceOf(tables, index);
   const all = [...tables.items.range({})];
   if (spansGap(all, index, options)) return requireRefusal(() => source.range(options));

@@ -86,6 +86,18 @@ describe("duplicate writes", () => {
     expect(machine.revision).toBe(revision);
   });
 
+  test("another write under a used number is refused, also after a restart", async () => {
+    const { machine, dir } = await openMachine();
+    await applyNext(machine, encodeAllowFormat(NEWEST_COMMAND_FORMAT));
+    const [first] = await applyNext(machine, set("k", "ada", writeId(1, 2n)));
+    await machine.close();
+    const { machine: reopened } = await openMachine({ dir });
+    const retry = set("k", "ada", writeId(1, 2n, { finishedBelow: 2n }));
+    const [other, again] = await applyNext(reopened, set("k", "bob", writeId(1, 2n)), retry);
+    expect(other?.rejected).toContain("already used for a different request");
+    expect([again, textOf(reopened, "k")]).toEqual([first, "ada"]);
+  });
+
   test("a duplicate is rejected once its client has marked it finished", async () => {
     const { machine } = await openMachine();
     const late = set("k", "late", writeId(1, 1n));

@@ -1,0 +1,23 @@
+// Tells a retry from another write that has the same id. Two clients with one fixed `client_id` send such writes.
+
+import { crc32 } from "node:zlib";
+import { BinaryReader } from "@bufbuild/protobuf/wire";
+import { type KvCommand, KvCommandSchema } from "../../../gen/records/store_pb.js";
+
+/** These fields may differ between the attempts of one write. */
+const FIELDS_OF_ATTEMPT = [KvCommandSchema.field.caller.number, KvCommandSchema.field.writeId.number];
+
+/** @param data is the valid encoding of the command */
+export function requestChecksumOf({ command }: KvCommand, data: Uint8Array): number {
+  // The leader chooses another id for the lease in each attempt.
+  if (command.case === "grantLease") return crc32(`lease of ${command.value.ttlMs}`);
+  const reader = new BinaryReader(data);
+  let checksum = 0;
+  while (reader.pos < reader.len) {
+    const start = reader.pos;
+    const [number, wireType] = reader.tag();
+    reader.skip(wireType, number);
+    if (!FIELDS_OF_ATTEMPT.includes(number)) checksum = crc32(data.subarray(start, reader.pos), checksum);
+  }
+  return checksum;
+}
