@@ -1,6 +1,7 @@
 // The part of a typed state machine that depends on what its log replicates. `DatabaseEngine` replicates writes, `CommandEngine`
 // replicates commands, and `MoveIn` leads a state from the second to the first.
 
+import type { ReplayCheck } from "./command-machines/replay-check.js";
 import type { LogIndex } from "../raft/core/types.js";
 import type { Command, CommandFormats, StateMachine } from "../raft/runtime/ports/state-machine.js";
 import type { Clock } from "../util/clock.js";
@@ -56,5 +57,6 @@ export interface EngineStatus {
   readonly isMigrating: boolean;
   readonly migrationFailure: Error | undefined;
   readonly hadUndeclaredNames: boolean;
+  readonly effects: ReplayCheck;
   readonly needsSnapshot: Promise<void>;
 }

@@ -58,6 +58,9 @@ export interface StateBackend<State> {
   /** Returns the tables or top-level fields of the state that only other releases have declared. */
   undeclaredNames?(): string[];
 
+  /** Is told when the backend saves the state by itself, and may ask it to wait. */
+  saveGuard?: SaveGuard | undefined;
+
   /** Pins the ledger and the state as they are now. */
   pin(): Promise<PinnedRecords>;
   /** See `StateMachine.contents`. @param version the version of the program */
@@ -88,4 +91,10 @@ export interface InitialRecorder {
 export interface PinnedRecords {
   readonly records: Iterable<StateRecord>;
   release(): void;
+}
+
+export interface SaveGuard {
+  /** While it is true, the state is saved only if that cannot wait. */
+  readonly isPending: boolean;
+  willSave(index: LogIndex): void;
 }

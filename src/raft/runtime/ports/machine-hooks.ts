@@ -22,6 +22,9 @@ export interface MachineHooks {
    */
   readonly changeChecksum?: number | undefined;
 
+  /** Lets a machine whose handlers may be edited check that a replay after a crash has the same effects. */
+  readonly effects?: CommandEffects | undefined;
+
   /**
    * Set it to true if `restore` is done with each chunk when it requests the next, so that all chunks can share one buffer. This
    * helps with large states, because V8 lets tens of megabytes of used chunks accumulate. Default false.
@@ -30,6 +33,13 @@ export interface MachineHooks {
 
   /** Called when disk space becomes short or sufficient again. The state machine may then keep less data that is not replicated. */
   spaceChanged?(state: SpaceState): void;
+}
+
+export interface CommandEffects {
+  /** Returns one line of ASCII, which the node notes with its applied index. */
+  describe(): string;
+  /** Passes the line of the previous process, before any command is applied. */
+  expect(line: string, file: string): void;
 }
 
 /** A state machine as the runtime sees it. Every `StateMachine` fits, because the hooks are optional. */

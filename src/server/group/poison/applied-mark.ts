@@ -1,6 +1,7 @@
 // The highest index that a replica has ever applied. A state in memory forgets it at a restart, and one on disk after a crash. The
 // file is written before any result is handed out, but never flushed. A power cut can therefore lower it, so its second line
-// names the boot of the operating system, and the last entry that an earlier boot may have applied.
+// names the boot of the operating system, and the last entry that an earlier boot may have applied. The third line, if
+// any, has the `CommandEffects` of the state machine.
 
 import { randomUUID } from "node:crypto";
 import {
@@ -16,6 +17,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import type { LogIndex } from "../../../raft/core/types.js";
+import type { CommandEffects } from "../../../raft/runtime/ports/machine-hooks.js";
 import type { Cancel, Clock } from "../../../util/clock.js";
 import type { Logger } from "../../../util/logger.js";
 
@@ -23,7 +25,7 @@ const FILE_NAME = "applied";
 /** A node may have more groups than file descriptors. */
 const KEEP_OPEN_MS = 250;
 
-const FORMAT = /^(\d{1,20})\n(?:(\S+) (\d{1,20})\n)?/;
+const FORMAT = /^(\d{1,20})\n(?:(\S+) (\d{1,20})\n(?:effects (.+)\n)?)?/;
 
 let bootId: string | undefined;
 
@@ -37,17 +39,29 @@ function currentBoot(): string {
   return bootId;
 }
 
-/** `unknownUpTo` is undefined unless this boot has written the file. */
-function readMark(folder: string): { readonly index: LogIndex; readonly unknownUpTo: LogIndex | undefined } {
+interface Mark {
+  readonly index: LogIndex;
+  /** Undefined unless this boot has written the file. */
+  readonly unknownUpTo: LogIndex | undefined;
+  readonly effects: string | undefined;
+}
+
+function readMark(folder: string): Mark {
   const file = join(folder, FILE_NAME);
   const text = existsSync(file) ? readFileSync(file, "latin1") : "";
-  const [, index = 0, boot, unknownUpTo = 0] = FORMAT.exec(text) ?? [];
-  return { index: BigInt(index), unknownUpTo: boot === currentBoot() ? BigInt(unknownUpTo) : undefined };
+  const [, index = 0, boot, unknownUpTo = 0, effects] = FORMAT.exec(text) ?? [];
+  return { index: BigInt(index), unknownUpTo: boot === currentBoot() ? BigInt(unknownUpTo) : undefined, effects };
 }
 
 /** Returns 0 if the file is absent or damaged. */
 export function readAppliedMark(folder: string): LogIndex {
   return readMark(folder).index;
+}
+
+/** Lets a state machine check its replay against the effects that the previous process has noted. */
+export function expectNotedEffects(folder: string, machine: CommandEffects): void {
+  const { effects } = readMark(folder);
+  if (effects !== undefined) machine.expect(effects, join(folder, FILE_NAME));
 }
 
 /** Makes a stopped replica assume that any entry of its log may have been applied, as by a member that is lost. */
@@ -86,12 +100,13 @@ export class AppliedMark {
     return index > this.#index && index > this.#unknownUpTo;
   }
 
-  raise(index: LogIndex): void {
+  raise(index: LogIndex, effects?: CommandEffects): void {
     if (index <= this.#index) return;
     this.#index = index;
+    const thirdLine = effects === undefined ? "" : `effects ${effects.describe()}\n`;
     try {
       // Whatever remains of a longer text is ignored.
-      writeSync(this.#descriptor ?? this.#open(), `${index}\n${this.#secondLine}`, 0);
+      writeSync(this.#descriptor ?? this.#open(), `${index}\n${this.#secondLine}${thirdLine}`, 0);
     } catch (error) {
       // A full disk must not keep the replica from applying the deletions that free it.
       if (!this.#hasWarned)

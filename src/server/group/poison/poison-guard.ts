@@ -12,8 +12,8 @@ import { adviceOf, type Remedy, remedy } from "../../../raft/remedies/remedy.js"
 import type { ApplyGuard } from "../../../raft/runtime/apply/apply-guard.js";
 import { UnreadableFormat } from "../../../raft/runtime/apply/readable-format.js";
 import type { DurableLog } from "../../../raft/runtime/ports/log.js";
+import type { HookedMachine } from "../../../raft/runtime/ports/machine-hooks.js";
 import type { SnapshotStore } from "../../../raft/runtime/ports/snapshot-store.js";
-import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import type { Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
@@ -21,8 +21,9 @@ import type { Logger } from "../../../util/logger.js";
 import { SerialQueue } from "../../../util/serial-queue.js";
 import { Wakeup } from "../../../util/wakeup.js";
 import type { SkipAudit, SkippingReplica } from "../../services/skip-entry.js";
+import { isMarkedDiverged } from "../divergence-file.js";
 import type { MachineTraits } from "../kinds/group-kind.js";
-import { AppliedMark } from "./applied-mark.js";
+import { AppliedMark, expectNotedEffects } from "./applied-mark.js";
 import { type IndexSpan, poisonOf, ReplayMarker } from "./replay-marker.js";
 import { type SkipRecord, SkipRecords } from "./skip-records.js";
 
@@ -37,7 +38,7 @@ export interface PoisonGuardParts {
   readonly folder: string;
   readonly log: Pick<DurableLog, "storage">;
   readonly snapshots: Pick<SnapshotStore, "latest">;
-  readonly stateMachine: StateMachine;
+  readonly stateMachine: HookedMachine;
   readonly traits: Pick<MachineTraits, "resultOfSkipped">;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -74,6 +75,9 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     this.#earlierLog = this.#logSpan;
     this.#lastIndexAtStart = this.#earlierLog.last;
     this.#mark = new AppliedMark(parts.folder, this.#lastIndexAtStart, parts.clock, parts.logger);
+    const { effects } = parts.stateMachine;
+    // The effects that a diverged replica has noted may be the wrong ones.
+    if (effects !== undefined && !isMarkedDiverged(parts.folder)) expectNotedEffects(parts.folder, effects);
     this.#guardedUpTo = [...records.all.keys()].reduce(maxOf, this.#lastIndexAtStart);
     if (this.#marker.suspects.deaths > 0) this.#marker.end(this.#reachedIndex);
     const { first, last, deaths } = this.#marker.suspects;
@@ -102,7 +106,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 
   applied(index: LogIndex): void {
-    this.#mark.raise(index);
+    this.#mark.raise(index, this.parts.stateMachine.effects);
   }
 
   holdsAfter(error: unknown): boolean {
