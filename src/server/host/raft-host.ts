@@ -150,6 +150,12 @@ export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends 
    * @throws RaftNodeError `invalidArgument` outside of the parent's `apply`. If the promise rejects, the parent fails here.
    */
   splitGroup(options: SplitGroupOptions): Promise<void>;
+  /**
+   * Resolves if no known node has or had a group with this id. Call it before you propose a split, whose parent would otherwise
+   * fail on such an id. It does not reserve the id.
+   * @throws RaftNodeError `invalidArgument` if the id is used, `deadlineExceeded` if a node does not respond
+   */
+  requireFreeGroupId(id: IdOption): Promise<void>;
   /** Returns a group, or undefined if it is not open in this process. */
   group(id: IdOption): Group | undefined;
   /** Returns the status of all groups in this process, ordered by id. */

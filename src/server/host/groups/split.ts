@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
-import { bootstrapIdOf, splitStateId } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
+import { bootstrapIdOf, NO_BOOTSTRAP_ID, splitStateId } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import type { InitialMember } from "../../../raft/runtime/bootstrap/initialize.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
@@ -15,6 +15,7 @@ import type { StartedNode } from "../../group/start-node.js";
 import { roleOf } from "../../group-zero.js";
 import { groupFolder } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
+import type { GroupIdSearch } from "../group-id-search.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
 export interface Split {
@@ -23,6 +24,8 @@ export interface Split {
   readonly state: SnapshotBody;
   /** Returns the record of the new group's id, if a group with that id is deleted in the whole cluster. */
   readonly deletion?: () => { readonly bootstrapId: bigint } | undefined;
+  /** Asks the other nodes for a group with the new id. */
+  readonly search?: () => Promise<GroupIdSearch>;
   /** Opens a new state machine in a folder. */
   readonly openMachine?: (id: GroupId, dir: string) => StateMachine | Promise<StateMachine>;
 }
@@ -63,6 +66,8 @@ export function splitGroup<M extends StateMachine>(
     if (!members.some((member) => member.id === host.options.id)) return;
     const mustMatch = isFirstApplication(started) || host.splits.isRefused(parent, id);
     const part = digested(split.state);
+    if (mustMatch && (await isUsedElsewhere(host, split, members)))
+      await refuse(host, split, "another group has or had this id");
     await createChild(host, groups, { ...split, state: part.body }, members);
     if (!mustMatch) return;
     if (!isOwnChild(host, groups, split, members))
@@ -141,11 +146,30 @@ function isOwnChild<M extends StateMachine>(
   { parent, id, deletion }: Split,
   members: readonly InitialMember[],
 ): boolean {
-  const idsOf = (learner: boolean): NodeId[] =>
-    members.flatMap((each) => (each.learner === learner ? each.id : []));
-  const expected = bootstrapIdOf({ voters: idsOf(false), learners: idsOf(true) }, splitStateId(parent));
+  const expected = bootstrapIdOfChild(parent, members);
   const found = logs.tombstoneOf(id) ?? groups.find(id)?.open?.started.node.membership ?? deletion?.();
   return (found?.bootstrapId ?? expected) === expected;
+}
+
+/** A node that does not respond cannot hold up a committed command, unless this split was refused before. */
+async function isUsedElsewhere(
+  { splits }: HostProcess,
+  { parent, id, search }: Split,
+  members: readonly InitialMember[],
+): Promise<boolean> {
+  const { found = [], problems = [] } = (await search?.()) ?? {};
+  const expected = bootstrapIdOfChild(parent, members);
+  // Version 0.14.0 tells only whether its group began with a state.
+  const isForeign = found.some(({ membership, bootstrapId, hasInitialState }) =>
+    bootstrapId === NO_BOOTSTRAP_ID ? membership?.index === 1n && !hasInitialState : bootstrapId !== expected,
+  );
+  return isForeign || (problems.length > 0 && splits.isRefused(parent, id));
+}
+
+function bootstrapIdOfChild(parent: GroupId, members: readonly InitialMember[]): bigint {
+  const idsOf = (learner: boolean): NodeId[] =>
+    members.flatMap((each) => (each.learner === learner ? each.id : []));
+  return bootstrapIdOf({ voters: idsOf(false), learners: idsOf(true) }, splitStateId(parent));
 }
 
 async function createChild<M extends StateMachine>(

@@ -128,6 +128,21 @@ test("a split into the id of a deleted group that lived on other processes fails
   await expect(parent.write("split")).rejects.toThrow("another group has or had this id");
 });
 
+test("an id that another node uses is refused before a split, and by the split itself", async () => {
+  const peers = await addressesFor(2);
+  const [first, second] = await Promise.all(peers.map((at) => start(at, undefined, undefined, undefined, peers)));
+  if (first === undefined || second === undefined) throw new Error("there are two");
+  const parent = await first.host.createGroup({ id: 1, members: [first.at] });
+  await parent.write("z");
+  await second.host.createGroup({ id: 2, members: [second.at] });
+  await expect.poll(() => first.host.requireFreeGroupId(2).catch(String)).toContain("has or had the id 2");
+  await first.host.requireFreeGroupId(3);
+  await expect(parent.write("split")).rejects.toThrow("another group has or had this id");
+  expect(first.host.group(2)).toBeUndefined();
+  await second.host.close();
+  await expect(first.host.requireFreeGroupId(3)).rejects.toThrow("a node that does not respond");
+});
+
 test("a split outside of a command is rejected", async () => {
   const { voter } = await parentWithLearners(0);
   const split = (parent: number, id: number) => () => voter.host.splitGroup({ parent, id, state: [] });
