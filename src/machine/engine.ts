@@ -1,11 +1,11 @@
 // The part of a typed state machine that depends on what its log replicates. `DatabaseEngine` replicates writes, `CommandEngine`
 // replicates commands, and `MoveIn` leads a state from the second to the first.
 
-import type { ReplayCheck } from "./command-machines/replay-check.js";
 import type { LogIndex } from "../raft/core/types.js";
 import type { Command, CommandFormats, StateMachine } from "../raft/runtime/ports/state-machine.js";
 import type { Clock } from "../util/clock.js";
 import type { Logger } from "../util/logger.js";
+import type { ReplayCheck } from "./command-machines/replay-check.js";
 import type { MachineEntry } from "./ledger/entry-format.js";
 import type { Machine } from "./machine.js";
 import type { CommandMetrics } from "./metrics/command-metrics.js";

@@ -58,10 +58,13 @@ export class ReplayCheck implements CommandEffects {
   expect(text: string, file: string): void {
     const [, index, term, sums] = NOTE.exec(text) ?? [];
     if (index === undefined || term === undefined || sums === undefined) return;
-    const saves = sums.trim().split(" ").map((pair): Save => {
-      const [savedIndex = "", sum] = pair.split(":");
-      return { index: BigInt(savedIndex), sum: Number(sum) };
-    });
+    const saves = sums
+      .trim()
+      .split(" ")
+      .map((pair): Save => {
+        const [savedIndex = "", sum] = pair.split(":");
+        return { index: BigInt(savedIndex), sum: Number(sum) };
+      });
     this.#note = { last: { index: BigInt(index), term: BigInt(term) }, saves, file };
   }
 
@@ -89,7 +92,8 @@ export class ReplayCheck implements CommandEffects {
     const note = this.#note;
     if (note === undefined) return;
     const expected = this.#expected;
-    if (expected !== undefined && index > expected.index) this.#replayedSum = (this.#replayedSum + effect) | 0;
+    if (expected !== undefined && index > expected.index)
+      this.#replayedSum = (this.#replayedSum + effect) | 0;
     if (index < note.last.index) return;
     this.#note = undefined;
     const isSameLog = index === note.last.index && term === note.last.term;

@@ -50,7 +50,11 @@ function readMark(folder: string): Mark {
   const file = join(folder, FILE_NAME);
   const text = existsSync(file) ? readFileSync(file, "latin1") : "";
   const [, index = 0, boot, unknownUpTo = 0, effects] = FORMAT.exec(text) ?? [];
-  return { index: BigInt(index), unknownUpTo: boot === currentBoot() ? BigInt(unknownUpTo) : undefined, effects };
+  return {
+    index: BigInt(index),
+    unknownUpTo: boot === currentBoot() ? BigInt(unknownUpTo) : undefined,
+    effects,
+  };
 }
 
 /** Returns 0 if the file is absent or damaged. */

@@ -4,7 +4,11 @@ import { createHash } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
-import { bootstrapIdOf, NO_BOOTSTRAP_ID, splitStateId } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
+import {
+  bootstrapIdOf,
+  NO_BOOTSTRAP_ID,
+  splitStateId,
+} from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import type { InitialMember } from "../../../raft/runtime/bootstrap/initialize.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
@@ -161,7 +165,7 @@ async function isUsedElsewhere(
   const expected = bootstrapIdOfChild(parent, members);
   // Version 0.14.0 tells only whether its group began with a state.
   const isForeign = found.some(({ membership, bootstrapId, hasInitialState }) =>
-    bootstrapId === NO_BOOTSTRAP_ID ? membership?.index === 1n && !hasInitialState : bootstrapId !== expected,
+    bootstrapId === NO_BOOTSTRAP_ID ? membership !== undefined && !hasInitialState : bootstrapId !== expected,
   );
   return isForeign || (problems.length > 0 && splits.isRefused(parent, id));
 }

@@ -5,6 +5,7 @@ import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import * as fc from "fast-check";
 import { z } from "zod";
+import { gapPrefix } from "../../../../src/machine/database/indexes/index-gaps.js";
 import { NotYetReadable } from "../../../../src/machine/errors.js";
 import {
   type Backfill,
@@ -429,13 +430,16 @@ function optionsOf({ fields, nulls }: Index, { prefix, start, end, reverse }: Se
   return { prefix: first, ...(from && { start: from }), ...(to && { end: to }), reverse };
 }
 
-/** Also counts the records that a removed index has left behind. */
+/** Also counts all records that a removed index has left behind, but not those of the gaps of the others. */
 async function indexRecordsOn({ stateMachine }: Node): Promise<number> {
   const snapshot = await stateMachine.snapshot();
   const body = await collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
+  const ofGaps = stateMachine.database?.catalog.indexes.map(gapPrefix) ?? [];
+  const counts = (key: string): boolean =>
+    key[0] === RecordKind.index && !ofGaps.some((prefix) => key.startsWith(prefix));
   let records = 0;
   for await (const batch of readRecords(Readable.from([body])))
-    records += batch.filter(([key]) => key[0] === RecordKind.index).length;
+    records += batch.filter(([key]) => counts(key)).length;
   return records;
 }
 

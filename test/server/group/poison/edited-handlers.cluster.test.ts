@@ -15,14 +15,23 @@ const input = z.number();
 const inMemory = (credit: (amount: number) => number) =>
   defineMachine({
     initial: () => ({ balance: 0 }),
-    commands: { deposit: { input, apply: (state, amount) => void (state.balance += credit(amount)) } },
+    commands: {
+      deposit: {
+        input,
+        apply(state, amount) {
+          state.balance += credit(amount);
+        },
+      },
+    },
     queries: { balance: ({ balance }) => balance },
   });
 
 const inTables = (credit: (amount: number) => number) =>
   defineDurableMachine({
     tables: { rows: table<number, number>() },
-    commands: { deposit: { input, apply: ({ rows }, amount) => rows.put(1, (rows.get(1) ?? 0) + credit(amount)) } },
+    commands: {
+      deposit: { input, apply: ({ rows }, amount) => rows.put(1, (rows.get(1) ?? 0) + credit(amount)) },
+    },
     queries: { balance: ({ rows }) => rows.get(1) },
   });
 
@@ -35,7 +44,12 @@ describe.each([
     const members = await addressesFor(1);
     const [at = expect.fail()] = members;
     const start = (dataDir: string, credit: (amount: number) => number) =>
-      startNode(at, { ...quickOptions(members), dataDir, machine: Object(release(credit)) as ReturnType<typeof inMemory>, logger: SILENT });
+      startNode(at, {
+        ...quickOptions(members),
+        dataDir,
+        machine: Object(release(credit)) as ReturnType<typeof inMemory>,
+        logger: SILENT,
+      });
     const [running, dataDir] = [temporaryFolder(), temporaryFolder()];
     const first = await start(running, (amount) => amount);
     // Tables are otherwise saved a moment after each command.
@@ -62,7 +76,8 @@ describe.each([
 
   test("refuses a handler with other changes, until the earlier release has saved the state", async () => {
     const { balanceWith } = await crashed();
-    for (const _ of [1, 2]) await expect(balanceWith(withFee)).rejects.toThrow("start the earlier release once");
+    for (const _ of [1, 2])
+      await expect(balanceWith(withFee)).rejects.toThrow("start the earlier release once");
     expect(await balanceWith((amount) => (2 * amount) / 2)).toBe(111);
     expect(await balanceWith(withFee)).toBe(111);
   });

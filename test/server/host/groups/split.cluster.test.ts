@@ -130,7 +130,9 @@ test("a split into the id of a deleted group that lived on other processes fails
 
 test("an id that another node uses is refused before a split, and by the split itself", async () => {
   const peers = await addressesFor(2);
-  const [first, second] = await Promise.all(peers.map((at) => start(at, undefined, undefined, undefined, peers)));
+  const [first, second] = await Promise.all(
+    peers.map((at) => start(at, undefined, undefined, undefined, peers)),
+  );
   if (first === undefined || second === undefined) throw new Error("there are two");
   const parent = await first.host.createGroup({ id: 1, members: [first.at] });
   await parent.write("z");
