@@ -12,7 +12,7 @@ import { LARGE_REQUEST_BYTES, UploadGate } from "./upload-gate.js";
 export type Trust = "unauthenticated" | "client" | "peer";
 
 const FRACTIONS: Readonly<Record<Trust, number>> = { unauthenticated: 1 / 12, client: 3 / 4, peer: 1 / 6 };
-/** The part of a share that is left for handlers that still run after their call was closed. */
+/** The part of a share that stays free for new calls when the handlers of all others go on after their calls were closed. */
 const LINGERING_FRACTION = 1 / 8;
 /** Eviction frees more than it has to, so that its cost is spread over many calls. */
 const EVICTION_TARGET = 15 / 16;
@@ -91,7 +91,7 @@ class Share {
 
   enforce(): void {
     const reserved = this.maxBytes * LINGERING_FRACTION;
-    const allowed = Math.max(reserved, this.maxBytes - Math.max(reserved, this.lingeringBytes));
+    const allowed = Math.max(reserved, this.maxBytes - reserved - this.lingeringBytes);
     if (!(this.openBytes > allowed) || this.#isEvicting) return;
     this.#isEvicting = true;
     try {
