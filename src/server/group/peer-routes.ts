@@ -52,10 +52,7 @@ export function memberRoutes(host: HostProcess, group: GroupId, { node, inbox, c
 }
 
 /** @param isForGroup0 whether the calls concern group 0 alone. A process that has left it may still be a member of other groups. */
-export function senderChecks(
-  { options, network, clock }: HostProcess,
-  isForGroup0: boolean,
-): SenderChecksOptions {
+export function senderChecks({ options, network }: HostProcess, isForGroup0: boolean): SenderChecksOptions {
   const { id, clusterId, tls, insecurePeers } = options;
   const { identities, transport, duplicates } = network;
   return {
@@ -72,7 +69,7 @@ export function senderChecks(
       return isForGroup0 ? removedSender(from, clusterId) : undefined;
     },
     learnAddress: (from, address) => {
-      if (identities.isMember(from)) network.advertised.set(from, { address, atMs: clock.nowMs() });
+      if (identities.isMember(from)) network.advertised.set(from, address);
       transport.learnAddress(from, address);
     },
     observeConnection: (from, connection) => transport.observeConnection(from, connection),

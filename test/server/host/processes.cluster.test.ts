@@ -83,6 +83,21 @@ test("a process reports other processes' failed groups and which ones do not res
   expect(left.silentProcesses).toEqual([2n, 9n]);
 });
 
+test("a process names the new address of another only while that one responds there", async () => {
+  const [first, former, current] = await addressesFor(3);
+  const dataDir = temporaryFolder();
+  const [one, two] = await Promise.all([start(first), start(former, { dataDir })]);
+  for (const { host } of [one, two]) await host.createGroup({ id: 1, members: [first, former] });
+  await two.host.group(1)?.write("x", { deadlineMs: 60_000 });
+  await two.host.close();
+  const moved = await start({ ...current, id: former.id }, { dataDir, advertise: current.address });
+  const operators = createClient(RaftHostService, transportTo(first));
+  const newAddress = async () => (await operators.processes({})).processes[1]?.advertisedAddress;
+  await expect.poll(newAddress).toBe(current.address);
+  await moved.host.close();
+  expect(await newAddress()).toBe("");
+});
+
 test("a process reports the same facts about itself with or without a group", async () => {
   const [one, two] = await startTwo({ log: { space: { quotaBytes: 5_000_000_000 } } });
   const seen = vi.spyOn(DuplicateNodeDetector.prototype, "isNewest");

@@ -23,8 +23,6 @@ import type { Directory } from "../directory/directory.js";
 import type { GroupView } from "../groups/group-view.js";
 import { countGroups } from "./host-metrics.js";
 
-const STILL_SENDING_MS = 5_000;
-
 /** Returns the metrics that apply to the whole process. */
 export function processMetrics(host: HostProcess): MetricsResponse {
   const { options, version, incarnation, logs, certificates, network } = host;
@@ -90,14 +88,11 @@ export function reportsOfOthers(
 ): Promise<ProcessReport[]> {
   return queryPeers(host, directory, context, async (client, options, { id, address }) => {
     const queriedAtMs = Date.now();
+    // Both addresses are tried at once, because the caller's deadline covers only one timeout.
+    const newAddress = newAddressOf(host, id, address, options);
     const asked = await queryPeer(address, options, () => client.processes({ onlyAsked: true }, options));
     if ("problem" in asked)
-      return create(ProcessReportSchema, {
-        id,
-        address,
-        ...asked,
-        advertisedAddress: newAddressOf(host, id, address),
-      });
+      return create(ProcessReportSchema, { id, address, ...asked, advertisedAddress: await newAddress });
     const [report] = asked.response.processes;
     if (report?.id !== id) {
       const problem = `node ${report?.id} responds at ${address}`;
@@ -111,10 +106,19 @@ export function reportsOfOthers(
   });
 }
 
-/** An advertised address may always have differed from the groups', so only a process that still sends counts as moved. */
-function newAddressOf({ network, clock }: HostProcess, id: NodeId, known: string): string {
-  const { address = known, atMs = 0 } = network.advertised.get(id) ?? {};
-  return isSameAddress(address, known) || clock.nowMs() - atMs > STILL_SENDING_MS ? "" : address;
+/** Returns the other address that a process has named in its calls, if it responds there. It may have stopped since. */
+async function newAddressOf(
+  { network, dialer }: HostProcess,
+  id: NodeId,
+  known: string,
+  options: QueryOptions,
+): Promise<string> {
+  const address = network.advertised.get(id) ?? known;
+  if (isSameAddress(address, known)) return "";
+  const asked = await queryPeer(address, options, () =>
+    createClient(RaftHostService, dialer.dial(address)).processes({ onlyAsked: true }, options),
+  );
+  return "response" in asked && asked.response.processes[0]?.id === id ? address : "";
 }
 
 /** Calls all other processes concurrently on behalf of a caller. */

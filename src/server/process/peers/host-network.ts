@@ -24,7 +24,7 @@ export interface HostNetwork {
   readonly stopIfLost: (rejection: Rejection | undefined) => void;
   readonly duplicates: DuplicateNodeDetector;
   /** The address that each member has named in its latest request. */
-  readonly advertised: Map<NodeId, { readonly address: string; readonly atMs: number }>;
+  readonly advertised: Map<NodeId, string>;
 }
 
 export interface HostNetworkOptions {
