@@ -1,22 +1,21 @@
 // Hashes that tell whether a command with a known idempotency key is the same request again.
 
-import { createHash, hash } from "node:crypto";
+import { hash } from "node:crypto";
 import { contentsOf, isObject, kindOf } from "../../protocol/values/object-kinds.js";
 import { encodeValue } from "../../protocol/values/plain-data.js";
 import type { InputCodec, Payload } from "../input/input.js";
 
 export const FINGERPRINT_BYTES = 12;
+const FINGERPRINT_LENGTH = (FINGERPRINT_BYTES * 4) / 3;
 export const KEY_HASH_LENGTH = 16;
 /** A short text stands for itself, because an input can have many small objects. */
 const MAX_UNHASHED_LENGTH = 128;
 
 /** Matches only the same bytes. */
 export function fingerprintOfBytes(name: string, payload: Uint8Array | string): string {
-  return createHash("sha256")
-    .update(`${name}\0`)
-    .update(payload)
-    .digest()
-    .toString("base64", 0, FINGERPRINT_BYTES);
+  const head = `${name}\0`;
+  const data = typeof payload === "string" ? head + payload : Buffer.concat([Buffer.from(head), payload]);
+  return hash("sha256", data, "base64").slice(0, FINGERPRINT_LENGTH);
 }
 
 /** Stands for an idempotency key whose outcome is not kept. */
