@@ -126,6 +126,17 @@ export class Deployment implements PodEnvironment {
     this.judge.count("rescheduled");
   }
 
+  /** Deploys a pod at this address again, with its folder unless that is lost. All pods stop, to get the new list. */
+  redeploy(address: string): void {
+    if (this.deployed.some((pod) => pod.address === address)) return;
+    const { pods } = this.#network;
+    const at = pods.findIndex((pod) => pod.address === address);
+    const [pod = new Pod(address, this)] = at < 0 ? [] : pods.splice(at, 1);
+    this.stopAll();
+    pods.splice(this.#size, 0, pod);
+    this.#size += 1;
+  }
+
   async startOver(): Promise<void> {
     if (!this.#startsOver) return;
     for (const pod of this.deployed) pod.mount();

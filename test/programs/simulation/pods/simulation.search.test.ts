@@ -11,11 +11,13 @@ import { PODS_EFFECTS, simulatePods } from "./simulation.js";
 const SEEDS = Array.from({ length: 20 }, (_, at) => at + 1);
 /** A removed folder that no leader has reached joins again. */
 const EMPTY_RETURN_SEED = 794_679_758;
+/** The founder waits for a member that is no longer deployed. */
+const AWAITED_MEMBER_SEED = 448_573_132;
 const SCRIPT = fileURLToPath(new URL("../../../../scripts/simulate.mjs", import.meta.url));
 
 const runOf = oncePerSeed(simulatePods);
 
-test.each([...SEEDS, EMPTY_RETURN_SEED])(
+test.each([...SEEDS, EMPTY_RETURN_SEED, AWAITED_MEMBER_SEED])(
   "pods keep one cluster under the faults of seed %i",
   async (seed) => {
     const { violation, lines } = await runOf(seed);

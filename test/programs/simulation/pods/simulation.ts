@@ -79,13 +79,15 @@ async function play(deployment: Deployment): Promise<void> {
   if (judge.violation === undefined) await settle(deployment);
 }
 
-/** Ends all faults. An operator only does what the nodes advise: give up removed and foreign folders, and remove voters that are gone. */
+/** Ends all faults. An operator only does what the nodes advise: give up removed and foreign folders, start awaited members, and remove voters that are gone. */
 async function settle(deployment: Deployment): Promise<void> {
-  const { world, judge, deployed } = deployment;
+  const { world, judge } = deployment;
   world.note("fault", "all faults end");
   deployment.changeNetwork((network) => network.heal());
   deployment.stopAll();
   for (let seconds = 0; seconds < SETTLE_SECONDS && !areVoters(deployment); seconds += 1) {
+    if (seconds >= SETTLE_SECONDS / 2) redeployAwaitedMembers(deployment);
+    const { deployed } = deployment;
     for (const pod of deployed) {
       const isForeign = pod.run?.node.internals.waitingFor?.includes("move this folder away") === true;
       if (isForeign || judge.removed.has(pod.folder.id)) pod.mount();
@@ -102,6 +104,14 @@ async function settle(deployment: Deployment): Promise<void> {
   judge.count(ending ?? "stuck");
   // The callers read from the final members too.
   await deployment.pause(2_000);
+}
+
+function redeployAwaitedMembers(deployment: Deployment): void {
+  for (const { node } of deployment.runs) {
+    const [, awaited = ""] =
+      /it waits for (.+): start those nodes/.exec(node.internals.waitingFor ?? "") ?? [];
+    for (const [address] of awaited.matchAll(/[\w-]+:7001/g)) deployment.redeploy(address);
+  }
 }
 
 function removeReportedVoter({ judge, deployed, runs }: Deployment): void {
