@@ -10,6 +10,8 @@ import { type Caller, type Ended, type Period, runWorkload, type Workload } from
 const DEFAULT_SEEDS = 80;
 const LONG_BATCH_SEED = 983_311_732;
 const BUSY_PROGRAM_SEED = 76_162_170;
+/** The window moves some calls into the next batch of `apply`. */
+const NEXT_BATCH_SEEDS = [76_162_114, 630_466_619];
 const FIRST = Number(process.env["WORKLOAD_FIRST"] ?? 0);
 const SEEDS = Array.from(
   { length: Number(process.env["WORKLOAD_SEEDS"] ?? DEFAULT_SEEDS) },
@@ -18,6 +20,7 @@ const SEEDS = Array.from(
 
 /** Two tests draw each workload, and share its run without the protection. */
 const slowestMsBySeed = new Map<number, readonly number[]>();
+const longestBatchMsBySeed = new Map<number, number>();
 
 /** Returns each caller's longest latency without the window. Nothing is refused either, because the calls have no deadlines. */
 async function slowestUnprotectedMs(workload: Workload): Promise<number[]> {
@@ -30,7 +33,9 @@ async function slowestUnprotectedMs(workload: Workload): Promise<number[]> {
 /** Draws a workload. Without the protection, the slowest call of each caller has exactly this share of its deadline to spare. */
 async function drawFitting(seed: number, spareShare: number): Promise<Workload> {
   const drawn = drawWorkload(new Random(seed));
-  const slowestMs = slowestMsBySeed.get(seed) ?? (await slowestUnprotectedMs(drawn));
+  const onBatch = (durationMs: number): void =>
+    void longestBatchMsBySeed.set(seed, Math.max(durationMs, longestBatchMsBySeed.get(seed) ?? 0));
+  const slowestMs = slowestMsBySeed.get(seed) ?? (await slowestUnprotectedMs({ ...drawn, onBatch }));
   slowestMsBySeed.set(seed, slowestMs);
   const callers = drawn.callers.map((each, at) => ({
     ...each,
@@ -67,14 +72,15 @@ function overlapMs(one: Period, other: Period): number {
 }
 
 /**
- * Lets each caller spare at least a commit and the largest burst that can follow cheaper commands, as the manual advises in
- * docs/operate/overload.md#commands-of-very-different-costs.
+ * Lets each caller spare at least a commit, and the longest batch or the largest burst that can follow cheaper commands, as the manual
+ * advises in docs/operate/overload.md#commands-of-very-different-costs.
  */
 function withTimeForOneBurst(seed: number, workload: Workload): Workload {
   const { roundTripMs = 0, flushMs = 0 } = workload;
   const cheapestMs = Math.min(...workload.callers.map(({ commandMs }) => commandMs));
   const costlier = workload.callers.filter(({ commandMs }) => commandMs > cheapestMs);
-  const spareMs = roundTripMs + flushMs + Math.max(...costlier.map((each) => burstMsOf(each, workload)));
+  const burstsMs = costlier.map((each) => burstMsOf(each, workload));
+  const spareMs = roundTripMs + flushMs + Math.max(longestBatchMsBySeed.get(seed) ?? 0, ...burstsMs);
   const callers = workload.callers.map((each, at) => ({
     ...each,
     deadlineMs: Math.max(each.deadlineMs, (slowestMsBySeed.get(seed)?.[at] ?? 0) + spareMs),
@@ -82,7 +88,7 @@ function withTimeForOneBurst(seed: number, workload: Workload): Workload {
   return { ...workload, callers };
 }
 
-test.each([...SEEDS, LONG_BATCH_SEED, BUSY_PROGRAM_SEED])(
+test.each([...SEEDS, LONG_BATCH_SEED, BUSY_PROGRAM_SEED, ...NEXT_BATCH_SEEDS])(
   "a workload with a third of its deadlines to spare, and one burst if its costs differ, loses no call: seed %i",
   async (seed) => {
     const fitting = await drawFitting(seed, 1 / 3);

@@ -51,6 +51,8 @@ export interface Workload {
   /** The program around the nodes computes for `turnMs` in each turn. */
   readonly busy?: (Period & { readonly turnMs: number }) | undefined;
   readonly callers: readonly Caller[];
+  /** Is called with the duration of each of the leader's calls of `apply`. */
+  readonly onBatch?: (durationMs: number) => void;
 }
 
 export interface Ended {
@@ -218,6 +220,7 @@ function machineOf(clock: EventLoopClock, workload: Workload, leads: () => boole
       };
       if (!leads() || commands.length === 0) return finish();
       const workMs = commands.reduce((sum, { data }) => sum + costOf(data), 0);
+      workload.onBatch?.(callMs + workMs);
       if (kind !== "awaiting") clock.spend(workMs);
       const waitMs = callMs + (kind === "awaiting" ? workMs : 0);
       return waitMs > 0 ? delay(clock, waitMs).then(finish) : finish();
