@@ -10,7 +10,7 @@ import type { Entry } from "../src/gen/eraftpb_pb.js";
 import { newHardState, newNormalEntry } from "../src/raft/core/messages.js";
 import type { LogWrite } from "../src/raft/runtime/ports/log.js";
 import { LmdbStorage } from "../src/raft/storage/lmdb-storage.js";
-import { ENTRY_HEADER_BYTES } from "../src/raft/storage/log/records/record-codec.js";
+import { ENTRY_HEADER_BYTES } from "../src/raft/storage/log/records/run-codec.js";
 import { SnapshotFiles } from "../src/raft/storage/snapshots/snapshot-files.js";
 import { quantile } from "./node/load.js";
 import { type Benchmark, median, type Report } from "./report.js";

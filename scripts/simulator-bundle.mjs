@@ -15,6 +15,11 @@ const SIMULATED = [
   ["src/raft/storage/", "src/raft/storage/lmdb/lmdb-verify.ts", "disk/lmdb-verify.ts"],
   ["src/raft/storage/log/loading/load-log.ts", "src/raft/storage/lmdb/lmdb-file.ts", "disk/lmdb-verify.ts"],
   [
+    "src/raft/storage/log/loading/load-log.ts",
+    "src/raft/storage/log/loading/lost-batch.ts",
+    "disk/lmdb-verify.ts",
+  ],
+  [
     "src/raft/storage/log/compaction/log-rewrite.ts",
     "src/raft/storage/log/environment.ts",
     "disk/environment.ts",

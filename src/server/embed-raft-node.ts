@@ -10,6 +10,7 @@ import type { EmbeddedNode, RunningProcess } from "./embedded-node.js";
 import type { MachineGroup } from "./group/machine-group.js";
 import type { WithAddresses } from "./process/address-list.js";
 import { openProcess, type ProcessKind, reloads } from "./process/host-process.js";
+import { LogUpgrade } from "./process/log-upgrade.js";
 
 /** A running node with a typed machine. Write its type as `EmbeddedReplica<typeof machine>`. */
 export interface EmbeddedReplica<M extends Machine = Machine> extends MachineGroup<M>, RunningProcess {}
@@ -59,6 +60,7 @@ export async function embedRaftNode<M extends StateMachine>(
   return openProcess(plan.processOptions, processKind, async (host) => {
     sole = await openSoleGroup(host, plan);
     const listeners = await serveSoleGroup(host, plan, sole);
+    new LogUpgrade(host, () => host.network.transport.members).start();
     const { open, close } = sole;
     return { ...open.group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };
   });

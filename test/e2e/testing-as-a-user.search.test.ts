@@ -6,6 +6,8 @@ import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "nod
 import { join } from "node:path";
 import { buildSync, transformSync } from "esbuild";
 import { describe, expect, test } from "vitest";
+import { newNormalEntry } from "../../src/raft/core/messages.js";
+import { MEMBERS, openLog, writeOf } from "../raft/storage/support.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -97,6 +99,18 @@ test("the program in docs/library/storage.md reads a node's log with plain lmdb-
     "voters 1",
     'entry 2 of term 2: ""',
     'entry 3 of term 2: "increment"',
+  ]);
+  const log = await openLog(join(folder, "runs"), { bootstrap: MEMBERS });
+  const entries = ["a", "", "c", "d"].map((text, at) =>
+    newNormalEntry(1n, BigInt(2 + at), Buffer.from(text), Buffer.of(7)),
+  );
+  await log.append(writeOf(entries, 5));
+  await log.compact(2n);
+  await log.close();
+  expect(run("read-log.mjs", "runs/raft.mdb").trimEnd().split("\n").slice(3)).toEqual([
+    'entry 3 of term 1: ""',
+    'entry 4 of term 1: "c"',
+    'entry 5 of term 1: "d"',
   ]);
 });
 

@@ -4,6 +4,7 @@ import { countOf } from "../../admin/diagnosis/finding.js";
 import type { HardState } from "../../gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../gen/records/raft_pb.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
+import { describeLostBatch, summarizeBatch } from "../../raft/storage/log/loading/batch-summary.js";
 import type { LogInspector } from "../../raft/storage/tools/inspect-log.js";
 import type { LogItem } from "../../raft/storage/tools/log-items.js";
 import { membersOf } from "../../raft/storage/tools/member-roles.js";
@@ -22,6 +23,7 @@ export function formatHeader(inspector: LogInspector): string[] {
   const fileLines = [
     `file        ${inspector.path}, ${inspector.fileBytes} bytes${holderText(inspector)}`,
     `identity    ${identity === undefined ? UNKNOWN : `node ${identity.nodeId} of cluster ${identity.clusterId}`}, format version ${formatVersion ?? UNKNOWN}`,
+    ...lostBatchLines(inspector),
   ];
   if (needsGroup(inspector))
     return [...fileLines, `groups      ${groupList(inspector)}: select one with --group to see its log`];
@@ -43,6 +45,10 @@ export function needsGroup({ groupId, groups, records, problems }: LogInspector)
   const { lastIndex, membership } = records;
   const isUnused = lastIndex === 0n && membership !== undefined && membersOf(membership).length === 0;
   return groupId === 0n && isUnused && problems.length === 0 && groups.groupIds.length > 0;
+}
+
+function lostBatchLines({ lostBatch }: LogInspector): string[] {
+  return lostBatch === undefined ? [] : [`last batch  ${describeLostBatch(lostBatch)}`];
 }
 
 /** Returns no lines if the log has only group 0. */
@@ -110,7 +116,8 @@ export function headerToJson(inspector: LogInspector): string {
 }
 
 /** Damaged values are `null`. No field is ever absent. */
-function headerOf({ path, groupId, groups, fileBytes, holderPid, records, problems }: LogInspector): object {
+function headerOf(inspector: LogInspector): object {
+  const { path, groupId, groups, fileBytes, holderPid, lostBatch, records, problems } = inspector;
   const { identity, formatVersion, boundary, firstIndex, lastIndex, hardState, membership, snapshot } =
     records;
   return {
@@ -120,6 +127,7 @@ function headerOf({ path, groupId, groups, fileBytes, holderPid, records, proble
     clusterId: identity?.clusterId ?? null,
     nodeId: identity?.nodeId ?? null,
     formatVersion: formatVersion ?? null,
+    batchToRestore: lostBatch === undefined ? null : summarizeBatch(lostBatch),
     group: groupId,
     otherGroups: groups.groupIds,
     boundary: boundary ?? null,
@@ -141,7 +149,7 @@ export function reportToText(inspector: LogInspector, report: LogReport, kind: "
   const left = report.problemCount - report.problems.length;
   const more = left > 0 ? [`  and ${left} more`] : [];
   const advice = report.problemCount === 0 ? [] : [`what to do: ${adviceOf(remedy("damagedFolder"))}`];
-  if (kind === "verify") return [verdict, ...problems, ...more, ...advice];
+  if (kind === "verify") return [verdict, ...problems, ...more, ...lostBatchLines(inspector), ...advice];
   const stats = needsGroup(inspector) ? [] : statsLines(report);
   return [...formatHeader(inspector), ...stats, verdict, ...problems, ...more];
 }

@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file records/raft.proto.
  */
 export const file_records_raft: GenFile = /*@__PURE__*/
-  fileDesc("ChJyZWNvcmRzL3JhZnQucHJvdG8SE3JhZnRub2RlLnJlY29yZHMudjEiLAoNTWVtYmVyQWRkcmVzcxIKCgJpZBgBIAEoBBIPCgdhZGRyZXNzGAIgASgJIl4KEU1lbWJlcnNoaXBDb250ZXh0EjUKCWFkZHJlc3NlcxgBIAMoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyQWRkcmVzcxISCgpyZXF1ZXN0X2lkGAIgASgMIoACChBNZW1iZXJzaGlwUmVjb3JkEiYKCmNvbmZfc3RhdGUYASABKAsyEi5lcmFmdHBiLkNvbmZTdGF0ZRINCgVpbmRleBgCIAEoBBI1CglhZGRyZXNzZXMYAyADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSGQoMYm9vdHN0cmFwX2lkGAQgASgESACIAQESGgoNYXdhaXRlZF9pbmRleBgFIAEoBEgBiAEBEhYKCXJlY292ZXJlZBgGIAEoCEgCiAEBQg8KDV9ib290c3RyYXBfaWRCEAoOX2F3YWl0ZWRfaW5kZXhCDAoKX3JlY292ZXJlZCJ6CglUb21ic3RvbmUSDAoEdGVybRgBIAEoBBIMCgR2b3RlGAIgASgEEhIKCmxhc3RfaW5kZXgYAyABKAQSEQoJbGFzdF90ZXJtGAQgASgEEhkKDGJvb3RzdHJhcF9pZBgFIAEoBEgAiAEBQg8KDV9ib290c3RyYXBfaWQihwEKElNuYXBzaG90RGVzY3JpcHRvchITCgtzbmFwc2hvdF9pZBgBIAEoCRISCgpzaXplX2J5dGVzGAIgASgEEg0KBWNyYzMyGAMgASgNEjkKCm1lbWJlcnNoaXAYBCABKAsyJS5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlcnNoaXBSZWNvcmQiyAIKEENvbXBhcmlzb25TaWduYWwSOAoEc3RlcBgBIAEoDjIqLnJhZnRub2RlLnJlY29yZHMudjEuQ29tcGFyaXNvblNpZ25hbC5TdGVwEg0KBXJvdW5kGAIgASgGEg0KBWluZGV4GAMgASgEEg0KBXF1aWNrGAQgASgIEjAKBmRpZ2VzdBgFIAEoCzIgLnJhZnRub2RlLnJlY29yZHMudjEuU3RhdGVEaWdlc3QSEAoIbWFqb3JpdHkYBiADKAQSEQoJZGlmZmVyaW5nGAcgAygEEhEKCXNjaGVkdWxlZBgIIAEoCCJjCgRTdGVwEhQKEFNURVBfVU5TUEVDSUZJRUQQABIQCgxTVEVQX1JFUVVFU1QQARIRCg1TVEVQX0FOTk9VTkNFEAISDwoLU1RFUF9SRVBPUlQQAxIPCgtTVEVQX1JFU1VMVBAEIioKC1N0YXRlRGlnZXN0Eg4KBmZvcm1hdBgBIAEoBxILCgNzdW0YAiABKAdCXgoTcmFmdG5vZGUucmVjb3Jkcy52MUIQUmFmdFJlY29yZHNQcm90b1ABWh1yYWZ0bm9kZS9yZWNvcmRzL3YxO3JlY29yZHN2MaoCE1JhZnROb2RlLlJlY29yZHMuVjFiBnByb3RvMw", [file_eraftpb]);
+  fileDesc("ChJyZWNvcmRzL3JhZnQucHJvdG8SE3JhZnRub2RlLnJlY29yZHMudjEiLAoNTWVtYmVyQWRkcmVzcxIKCgJpZBgBIAEoBBIPCgdhZGRyZXNzGAIgASgJIl4KEU1lbWJlcnNoaXBDb250ZXh0EjUKCWFkZHJlc3NlcxgBIAMoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyQWRkcmVzcxISCgpyZXF1ZXN0X2lkGAIgASgMIoACChBNZW1iZXJzaGlwUmVjb3JkEiYKCmNvbmZfc3RhdGUYASABKAsyEi5lcmFmdHBiLkNvbmZTdGF0ZRINCgVpbmRleBgCIAEoBBI1CglhZGRyZXNzZXMYAyADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSGQoMYm9vdHN0cmFwX2lkGAQgASgESACIAQESGgoNYXdhaXRlZF9pbmRleBgFIAEoBEgBiAEBEhYKCXJlY292ZXJlZBgGIAEoCEgCiAEBQg8KDV9ib290c3RyYXBfaWRCEAoOX2F3YWl0ZWRfaW5kZXhCDAoKX3JlY292ZXJlZCJ6CglUb21ic3RvbmUSDAoEdGVybRgBIAEoBBIMCgR2b3RlGAIgASgEEhIKCmxhc3RfaW5kZXgYAyABKAQSEQoJbGFzdF90ZXJtGAQgASgEEhkKDGJvb3RzdHJhcF9pZBgFIAEoBEgAiAEBQg8KDV9ib290c3RyYXBfaWQihwEKElNuYXBzaG90RGVzY3JpcHRvchITCgtzbmFwc2hvdF9pZBgBIAEoCRISCgpzaXplX2J5dGVzGAIgASgEEg0KBWNyYzMyGAMgASgNEjkKCm1lbWJlcnNoaXAYBCABKAsyJS5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlcnNoaXBSZWNvcmQiyAIKEENvbXBhcmlzb25TaWduYWwSOAoEc3RlcBgBIAEoDjIqLnJhZnRub2RlLnJlY29yZHMudjEuQ29tcGFyaXNvblNpZ25hbC5TdGVwEg0KBXJvdW5kGAIgASgGEg0KBWluZGV4GAMgASgEEg0KBXF1aWNrGAQgASgIEjAKBmRpZ2VzdBgFIAEoCzIgLnJhZnRub2RlLnJlY29yZHMudjEuU3RhdGVEaWdlc3QSEAoIbWFqb3JpdHkYBiADKAQSEQoJZGlmZmVyaW5nGAcgAygEEhEKCXNjaGVkdWxlZBgIIAEoCCJjCgRTdGVwEhQKEFNURVBfVU5TUEVDSUZJRUQQABIQCgxTVEVQX1JFUVVFU1QQARIRCg1TVEVQX0FOTk9VTkNFEAISDwoLU1RFUF9SRVBPUlQQAxIPCgtTVEVQX1JFU1VMVBAEIioKC1N0YXRlRGlnZXN0Eg4KBmZvcm1hdBgBIAEoBxILCgNzdW0YAiABKAci0QEKDEJhdGNoUmVjZWlwdBIPCgdzZXNzaW9uGAEgASgMEg4KBm51bWJlchgCIAEoBBIQCghjaGVja3N1bRgDIAEoBxI1CgVzcGFucxgEIAMoCzImLnJhZnRub2RlLnJlY29yZHMudjEuQmF0Y2hSZWNlaXB0LlNwYW4aVwoEU3BhbhIyCghkYXRhYmFzZRgBIAEoDjIgLnJhZnRub2RlLnJlY29yZHMudjEuTG9nRGF0YWJhc2USDQoFZmlyc3QYAiABKAwSDAoEbGFzdBgDIAEoDCLPAQoMUmVzY3VlZEJhdGNoEjMKCHByZXZpb3VzGAEgASgLMiEucmFmdG5vZGUucmVjb3Jkcy52MS5CYXRjaFJlY2VpcHQSMwoEcHV0cxgCIAMoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuUmVzY3VlZEJhdGNoLlB1dBpVCgNQdXQSMgoIZGF0YWJhc2UYASABKA4yIC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkxvZ0RhdGFiYXNlEgsKA2tleRgCIAEoDBINCgV2YWx1ZRgDIAEoDCp1CgtMb2dEYXRhYmFzZRIcChhMT0dfREFUQUJBU0VfVU5TUEVDSUZJRUQQABIVChFMT0dfREFUQUJBU0VfUk9PVBABEhgKFExPR19EQVRBQkFTRV9FTlRSSUVTEAISFwoTTE9HX0RBVEFCQVNFX0dST1VQUxADQl4KE3JhZnRub2RlLnJlY29yZHMudjFCEFJhZnRSZWNvcmRzUHJvdG9QAVodcmFmdG5vZGUvcmVjb3Jkcy92MTtyZWNvcmRzdjGqAhNSYWZ0Tm9kZS5SZWNvcmRzLlYxYgZwcm90bzM", [file_eraftpb]);
 
 /**
  * The address of a member.
@@ -326,4 +326,161 @@ export type StateDigest = Message<"raftnode.records.v1.StateDigest"> & {
  */
 export const StateDigestSchema: GenMessage<StateDigest> = /*@__PURE__*/
   messageDesc(file_records_raft, 6);
+
+/**
+ * Says what a batch of the log has put, so that a start can find the batch without its meta page.
+ *
+ * @generated from message raftnode.records.v1.BatchReceipt
+ */
+export type BatchReceipt = Message<"raftnode.records.v1.BatchReceipt"> & {
+  /**
+   * Random bytes, which consecutive batches share. No leftover page and no command can contain them.
+   *
+   * @generated from field: bytes session = 1;
+   */
+  session: Uint8Array;
+
+  /**
+   * Counts the batches of the session.
+   *
+   * @generated from field: uint64 number = 2;
+   */
+  number: bigint;
+
+  /**
+   * The CRC-32 of the keys and values of the spans, in their order.
+   *
+   * @generated from field: fixed32 checksum = 3;
+   */
+  checksum: number;
+
+  /**
+   * @generated from field: repeated raftnode.records.v1.BatchReceipt.Span spans = 4;
+   */
+  spans: BatchReceipt_Span[];
+};
+
+/**
+ * Describes the message raftnode.records.v1.BatchReceipt.
+ * Use `create(BatchReceiptSchema)` to create a new message.
+ */
+export const BatchReceiptSchema: GenMessage<BatchReceipt> = /*@__PURE__*/
+  messageDesc(file_records_raft, 7);
+
+/**
+ * The batch has put every key from `first` to `last` that the database has.
+ *
+ * @generated from message raftnode.records.v1.BatchReceipt.Span
+ */
+export type BatchReceipt_Span = Message<"raftnode.records.v1.BatchReceipt.Span"> & {
+  /**
+   * @generated from field: raftnode.records.v1.LogDatabase database = 1;
+   */
+  database: LogDatabase;
+
+  /**
+   * @generated from field: bytes first = 2;
+   */
+  first: Uint8Array;
+
+  /**
+   * Empty if the span has one key.
+   *
+   * @generated from field: bytes last = 3;
+   */
+  last: Uint8Array;
+};
+
+/**
+ * Describes the message raftnode.records.v1.BatchReceipt.Span.
+ * Use `create(BatchReceipt_SpanSchema)` to create a new message.
+ */
+export const BatchReceipt_SpanSchema: GenMessage<BatchReceipt_Span> = /*@__PURE__*/
+  messageDesc(file_records_raft, 7, 0);
+
+/**
+ * A batch that a start has found without its meta page, and is about to commit again.
+ *
+ * @generated from message raftnode.records.v1.RescuedBatch
+ */
+export type RescuedBatch = Message<"raftnode.records.v1.RescuedBatch"> & {
+  /**
+   * The receipt of the batch before this one.
+   *
+   * @generated from field: raftnode.records.v1.BatchReceipt previous = 1;
+   */
+  previous?: BatchReceipt | undefined;
+
+  /**
+   * @generated from field: repeated raftnode.records.v1.RescuedBatch.Put puts = 2;
+   */
+  puts: RescuedBatch_Put[];
+};
+
+/**
+ * Describes the message raftnode.records.v1.RescuedBatch.
+ * Use `create(RescuedBatchSchema)` to create a new message.
+ */
+export const RescuedBatchSchema: GenMessage<RescuedBatch> = /*@__PURE__*/
+  messageDesc(file_records_raft, 8);
+
+/**
+ * @generated from message raftnode.records.v1.RescuedBatch.Put
+ */
+export type RescuedBatch_Put = Message<"raftnode.records.v1.RescuedBatch.Put"> & {
+  /**
+   * @generated from field: raftnode.records.v1.LogDatabase database = 1;
+   */
+  database: LogDatabase;
+
+  /**
+   * @generated from field: bytes key = 2;
+   */
+  key: Uint8Array;
+
+  /**
+   * @generated from field: bytes value = 3;
+   */
+  value: Uint8Array;
+};
+
+/**
+ * Describes the message raftnode.records.v1.RescuedBatch.Put.
+ * Use `create(RescuedBatch_PutSchema)` to create a new message.
+ */
+export const RescuedBatch_PutSchema: GenMessage<RescuedBatch_Put> = /*@__PURE__*/
+  messageDesc(file_records_raft, 8, 0);
+
+/**
+ * The databases of the log's file.
+ *
+ * @generated from enum raftnode.records.v1.LogDatabase
+ */
+export enum LogDatabase {
+  /**
+   * @generated from enum value: LOG_DATABASE_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * @generated from enum value: LOG_DATABASE_ROOT = 1;
+   */
+  ROOT = 1,
+
+  /**
+   * @generated from enum value: LOG_DATABASE_ENTRIES = 2;
+   */
+  ENTRIES = 2,
+
+  /**
+   * @generated from enum value: LOG_DATABASE_GROUPS = 3;
+   */
+  GROUPS = 3,
+}
+
+/**
+ * Describes the enum raftnode.records.v1.LogDatabase.
+ */
+export const LogDatabaseSchema: GenEnum<LogDatabase> = /*@__PURE__*/
+  enumDesc(file_records_raft, 0);
 

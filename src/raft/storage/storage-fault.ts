@@ -1,5 +1,6 @@
 // Errors about a node's files, with messages that an operator can act on.
 
+import { messageOf } from "../../util/thrown.js";
 import { adviceOf, remedy, withRemedy } from "../remedies/remedy.js";
 
 /**
@@ -109,6 +110,18 @@ export function describeFault({ file, key, problem }: StorageFault | StorageFaul
 /** Formats a key of unknown form for a message. */
 export function quotedKey(key: Buffer): string {
   return JSON.stringify(key.toString("latin1"));
+}
+
+/** Returns a StorageFault unchanged. */
+export function failedWrite(file: string, cause: unknown): StorageFault {
+  if (cause instanceof StorageFault) return cause;
+  return new StorageFault("writeFailed", {
+    file,
+    problem: `a write failed (${messageOf(cause)})`,
+    remedy:
+      "free space or repair the disk, then start the node again: nothing after this write was acknowledged",
+    cause,
+  });
 }
 
 export function missingEntry(file: string, key: string): StorageFault {

@@ -265,7 +265,7 @@ test("reports every part of a stopped node and leaves nothing open or locked", a
   const steps: string[] = [];
   expect(await allFindingsOf(data, (what) => steps.push(what))).toEqual([
     "ok lock: no process uses it",
-    "ok identity: node 1 of cluster new, format version 1",
+    "ok identity: node 1 of cluster new, format version 3",
     "ok checksums: log: 4 entries up to 14, term 7, commit 12; all pages and checksums are correct",
     `ok members: voters 1, as of index ${INDEX}`,
     "ok snapshot: a.snap: index 6, 8 bytes, the checksum is correct",
@@ -424,7 +424,8 @@ describe("a node with an uncompacted log", () => {
     async (count) => {
       const indexes = Array.from({ length: 12 }, (_, at) => at + 2);
       const data = await nodeWith(
-        indexes.map((at) => newNormalEntry(1n, BigInt(at), Buffer.from(`<${at}>`))),
+        // Such entries have records of their own.
+        indexes.map((at) => ({ ...newNormalEntry(1n, BigInt(at), Buffer.from(`<${at}>`)), syncLog: true })),
       );
       const damaged = indexes.filter((at) => at % 2 === 0).slice(0, count);
       damage(join(data, "log", "raft.mdb"), ...damaged.map((at) => `<${at}>`));

@@ -83,6 +83,7 @@ describe("the log header", () => {
       clusterId: "c",
       nodeId: "2",
       formatVersion: "1",
+      batchToRestore: null,
       group: "0",
       otherGroups: [],
       boundary: { index: "30", term: "6" },

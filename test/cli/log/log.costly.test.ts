@@ -20,6 +20,7 @@ import { KvCommandSchema } from "../../../src/gen/records/store_pb.js";
 import { newNormalEntry } from "../../../src/raft/core/messages.js";
 import { membersOf } from "../../../src/raft/storage/tools/member-roles.js";
 import { encodeDelete, encodeSet } from "../../../src/store/kv/commands/kv-command.js";
+import { damaged } from "../../raft/storage/stored-records.js";
 import { MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../raft/storage/support.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { runInProcess } from "../recorded-output.js";
@@ -38,12 +39,10 @@ const ENTRIES = [
   newNormalEntry(2n, 5n, encodeDelete("city")),
 ];
 
-/** Corrupts the last occurrence of the text in the folder's log file. */
+/** Corrupts the text in the folder's log file. */
 function damage(folder: string, text: string): void {
   const file = join(folder, "log", "raft.mdb");
-  const bytes = readFileSync(file);
-  bytes.writeUInt8(0, bytes.lastIndexOf(text));
-  writeFileSync(file, bytes);
+  writeFileSync(file, damaged(readFileSync(file), Buffer.from(text)));
 }
 
 /** Returns the data folder of a stopped node with entries 2 to 5. The last one is uncommitted. */
@@ -60,7 +59,7 @@ describe("log dump", () => {
     const { status, lines } = await runInProcess("log", "dump", await stoppedNode());
     expect(status).toBe(0);
     const text = lines.join("\n");
-    expect(text).toMatch(/^identity +node 1 of cluster test-cluster, format version 1$/m);
+    expect(text).toMatch(/^identity +node 1 of cluster test-cluster, format version 3$/m);
     expect(text).toMatch(/^boundary +index 1, term 1/m);
     expect(text).toMatch(/^hard state +term 2, vote none, commit 4$/m);
     expect(text).toMatch(/as of index 1: 1 node-1:4001 voter$/m);
@@ -124,19 +123,18 @@ describe("log dump", () => {
     const { status, lines } = await runInProcess("log", "dump", folder);
     expect(status).toBe(1);
     expect(lines.slice(-4)).toEqual([
-      expect.stringMatching(/^DAMAGED +\/raft\/entry\/3: the checksum does not match/),
+      expect.stringMatching(/^DAMAGED +\/raft\/entry\/2 to 3: the checksum does not match/),
       expect.stringMatching(/^ +4 /),
       expect.stringMatching(/^ +5 /),
-      "3 entries, 1 damaged",
+      "2 entries, 1 damaged",
     ]);
-    const until = (limit: string) => runInProcess("log", "dump", folder, "--limit", limit);
-    expect(await until("1")).toMatchObject({ status: 0 });
-    const both = await until("2");
+    expect(await runInProcess("log", "dump", folder, "--from", "4")).toMatchObject({ status: 0 });
+    const both = await runInProcess("log", "dump", folder, "--limit", "2");
     expect([both.status, both.lines.at(-1)]).toEqual([1, "1 entries, 1 damaged"]);
     const verified = await runInProcess("log", "verify", folder);
     expect(verified.status).toBe(1);
     expect(verified.lines.join("\n")).toMatch(
-      /^1 problem in .*raft.mdb\n +\/raft\/entry\/3: .*\nwhat to do: /,
+      /^1 problem in .*raft.mdb\n +\/raft\/entry\/2 to 3: .*\nwhat to do: /,
     );
     expect((await runInProcess("log", "stats", folder)).status).toBe(0);
   });

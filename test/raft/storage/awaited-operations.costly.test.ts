@@ -27,7 +27,7 @@ type Watch = (call: () => Promise<unknown>, before: Before) => Promise<unknown>;
 /** Prepares a folder and returns the call to test. */
 type Prepare = (dir: string) => Promise<() => Promise<unknown>>;
 
-const LMDB_OPERATIONS = ["write", "writeRecords", "writeItems", "prepareForGroups", "close"] as const;
+const LMDB_OPERATIONS = ["write", "fill", "writeFormat", "writeItems", "prepareForGroups", "close"] as const;
 
 async function beforeLmdbOperations(call: () => Promise<unknown>, before: Before): Promise<unknown> {
   const { prototype } = LogEnvironment;

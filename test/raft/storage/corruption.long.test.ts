@@ -129,8 +129,8 @@ const OPENER = `
   });
   const hardState = { term: 3n, vote: 0n, commit: 400n };
   for await (const file of createInterface({ input: process.stdin })) {
-    const { groups, shared, isShared } = await loadLogFile(file);
-    const environment = LogEnvironment.open(file, isShared ? shared : undefined);
+    const { groups, shared, format } = await loadLogFile(file);
+    const environment = await LogEnvironment.open(file, { format, shared });
     const intact = [...groups].filter(([, loaded]) => !(loaded instanceof Error)).map(([groupId]) => groupId);
     for (const groupId of intact) {
       for (let index = 151n; index <= 410n; index += 1n) environment.readEntries(groupId, index, index + 1n, 0);
@@ -138,11 +138,11 @@ const OPENER = `
     for (let batch = 0n; batch < 3n; batch += 1n) {
       const entries = Array.from({ length: 20 }, (_, at) => entry(411n + batch * 20n + BigInt(at)));
       const cut = 150n + batch * 60n;
-      const removals = Array.from({ length: 60 }, (_, at) => cut + 1n + BigInt(at));
+      const garbage = { from: cut + 1n, to: cut + 60n };
       const extent = { boundary: { index: cut + 60n, term: 1n }, last: entries.at(-1).index };
       shared.collectAll();
       await environment.write(
-        intact.map((groupId) => ({ groupId, records: new Map(), entries, removals, extent, hardState, hasNewState: true })),
+        intact.map((groupId) => ({ groupId, records: new Map(), entries, garbage, extent, hardState, hasNewState: true })),
         1000,
       );
     }

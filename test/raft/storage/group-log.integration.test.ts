@@ -10,7 +10,7 @@ import { entrySize, newConfState, newHardState, newSnapshot } from "../../../src
 import type { LogWrite } from "../../../src/raft/runtime/ports/log.js";
 import type { GroupLog } from "../../../src/raft/storage/group-log.js";
 import type { GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
-import { ENTRY_HEADER_BYTES } from "../../../src/raft/storage/log/records/record-codec.js";
+import { ENTRY_HEADER_BYTES } from "../../../src/raft/storage/log/records/run-codec.js";
 import { errorCodeOf } from "../../support/entries.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { contents, entriesOf, MEMBERS, openGroup, openGroups, watchedLogger, writeOf } from "./support.js";

@@ -10,8 +10,7 @@ import type { GroupLog } from "../../../src/raft/storage/group-log.js";
 import type { GroupLogs, GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
 import { LogEnvironment } from "../../../src/raft/storage/log/environment.js";
 import { groupEntryKey, readGroupKey } from "../../../src/raft/storage/log/records/group-keys.js";
-import { FORMAT_VERSION, GROUPS_FORMAT_VERSION } from "../../../src/raft/storage/log/records/keys.js";
-import { ENTRY_HEADER_BYTES } from "../../../src/raft/storage/log/records/record-codec.js";
+import { ENTRY_HEADER_BYTES } from "../../../src/raft/storage/log/records/run-codec.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import type { StorageFault } from "../../../src/raft/storage/storage-fault.js";
 import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
@@ -153,10 +152,10 @@ test("a folder that could not be prepared for groups rejects all writes", async 
 test("a closed folder rejects every call", async () => {
   const logs = await openGroups(temporaryFolder());
   const first = await openGroup(logs, 0n);
-  const stats = first.stats();
+  const { usedBytes, batches } = first.stats();
   await logs.close();
   expect(await refusals(logs, first)).toEqual(new Set(["closed"]));
-  expect(first.stats(), "a closed log still reports its last stats").toEqual(stats);
+  expect(first.stats(), "a closed log still reports its last stats").toMatchObject({ usedBytes, batches });
 });
 
 /** Calls every operation and returns the set of outcomes. */
@@ -365,7 +364,7 @@ describe("compacted entries of groups", () => {
 
   test("are deleted immediately when space is short", async () => {
     const space = { quotaBytes: 200_000, minFreeBytes: 0, reserveBytes: 0 };
-    const { logs, groups } = await fill(temporaryFolder(), { space }, 24);
+    const { logs, groups } = await fill(temporaryFolder(), { space }, 64);
     const [log] = groups;
     if (log === undefined) throw new Error("expected at least one group");
     await vi.waitFor(() => expect(log.space.state).not.toBe("ok"), 10_000);
@@ -378,7 +377,7 @@ describe("compacted entries of groups", () => {
 
 describe("damage", () => {
   test.each([
-    ["an entry", "17/1 ", "checksum", "/group/2/raft/entry/17"],
+    ["an entry", "17/1 ", "checksum", "/group/2/raft/entry/2 to 20"],
     ["the membership", "node-2:4002", "checksum", "/group/2/raft/conf_state"],
   ])("damage to %s rejects only that group and names the record", async (_name, text, code, key) => {
     const dir = temporaryFolder();
@@ -399,7 +398,7 @@ describe("damage", () => {
         readGroupKey(record.key)?.groupId === 2n ? [`${record.key.toString("hex")} ${record.value}`] : [],
       );
     const before = remainingRecords();
-    expect(before.length).toBeGreaterThan(19);
+    expect(before).toHaveLength(3);
     const again = await openGroups(dir);
     for (const groupId of [0n, 1n])
       expect(contents(await openGroup(again, groupId))).toEqual(numbered(2, 20, 3));
@@ -413,11 +412,12 @@ describe("damage", () => {
     expect((await openGroups(dir)).groupIds).toEqual([0n, 1n]);
   });
 
-  test("damage to any live record rejects the group, but replaced entries are ignored", async () => {
+  test("damage to any live record rejects the group, but replaced runs are ignored", async () => {
     const whole = temporaryFolder();
     const logs = await openGroups(whole);
     const log = await openGroup(logs, 7n);
-    await log.append(writeOf(entriesOf(2, 6, 1)));
+    await log.append(writeOf(entriesOf(2, 5, 1)));
+    await log.append(writeOf(entriesOf(6, 8, 1)));
     await log.append(writeOf(entriesOf(5, 7, 2), 4, 2));
     await logs.close();
     const file = readFileSync(join(whole, "raft.mdb"));
@@ -433,12 +433,11 @@ describe("damage", () => {
       outcomes.push(`${found.kind === "entry" ? found.index : found.name}: ${outcome}`);
     }
     const intact = [...numbered(2, 4, 1), ...numbered(5, 7, 2)];
-    const replaced = [5, 6].map((index) => `${index}: ${intact}`);
     const needed = (name: number | string) => `${name}: checksum`;
     expect(outcomes).toEqual([
-      ...["/raft/conf_state", "/raft/state", 2, 3, 4].map(needed),
-      ...replaced,
-      ...[5, 6, 7].map(needed),
+      ...["/raft/conf_state", "/raft/state", 5].map(needed),
+      `8: ${intact}`,
+      needed(7),
     ]);
   });
 });
@@ -478,18 +477,18 @@ describe("a file with one group", () => {
     return formatVersion;
   };
 
-  test("uses the original format until a second group is added", async () => {
+  test("has no format for groups until a second group is added", async () => {
     const dir = temporaryFolder();
     const single = await openLog(dir, { bootstrap: MEMBERS });
     await single.append(writeOf(entriesOf(2, 20, 1)));
     await single.close();
-    expect(await formatOf(dir)).toBe(BigInt(FORMAT_VERSION));
+    expect(await formatOf(dir)).toBe(3n);
     const logs = await openGroups(dir);
     expect(logs.groupIds).toEqual([0n]);
     const [first] = await Promise.all([openGroup(logs, 0n), openGroup(logs, 1n)]);
     await first.append(writeOf(entriesOf(21, 30, 1)));
     await logs.close();
-    expect(await formatOf(dir)).toBe(BigInt(GROUPS_FORMAT_VERSION));
+    expect(await formatOf(dir)).toBe(4n);
     // The single-group API still opens group 0.
     expect(contents(await openLog(dir))).toEqual(numbered(2, 30, 1));
     const inspector = await LogInspector.open(dir);

@@ -10,7 +10,7 @@ import { InvariantViolation, StorageError } from "../../../src/raft/core/errors.
 import { newConfState, newHardState, newSnapshot } from "../../../src/raft/core/messages.js";
 import type { LogWrite } from "../../../src/raft/runtime/ports/log.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
-import { ENTRY_HEADER_BYTES } from "../../../src/raft/storage/log/records/record-codec.js";
+import { ENTRY_HEADER_BYTES } from "../../../src/raft/storage/log/records/run-codec.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { contents, entriesOf, MEMBERS, numbered, openLog, writeOf } from "./support.js";
@@ -221,7 +221,7 @@ describe("compaction", () => {
   test("frees pages for new entries, over many batches", async () => {
     const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
-    await log.append(writeOf(entriesOf(2, 9001, 1), 9001));
+    await log.append(writeOf(entriesOf(2, 9001, 1, 100), 9001));
     const before = log.stats();
     await log.compact(9000n);
     const after = log.stats();

@@ -8,7 +8,6 @@ import { expect, test } from "vitest";
 import { HardStateSchema } from "../../../src/gen/eraftpb_pb.js";
 import { newHardState } from "../../../src/raft/core/messages.js";
 import { findHolder } from "../../../src/raft/storage/folder-lock.js";
-import { LogEnvironment } from "../../../src/raft/storage/log/environment.js";
 import type { GroupChange } from "../../../src/raft/storage/log/group-change.js";
 import { loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
 import { RECORD_KEYS, type RecordKey } from "../../../src/raft/storage/log/records/keys.js";
@@ -25,7 +24,6 @@ import { openFiles } from "../../support/open-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { putRaw, recordsIn } from "./stored-records.js";
 import {
-  changeOf,
   contents,
   entriesOf,
   MEMBERS,
@@ -33,6 +31,7 @@ import {
   openGroup,
   openGroups,
   openLog,
+  writeChanges,
   writeOf,
 } from "./support.js";
 
@@ -65,7 +64,7 @@ function committedTo(index: bigint): Uint8Array {
   return toBinary(HardStateSchema, newHardState(3n, 0n, index));
 }
 
-/** The log holds entries 11 to 30, committed up to 25. */
+/** The log holds entries 11 to 30, committed up to 25. Its runs end at 15, 20 and 30. */
 const CASES: readonly Case[] = [
   { what: "an empty file", bytes: () => Buffer.alloc(0), code: "truncated" },
   { what: "a few bytes", bytes: () => Buffer.from("hello"), code: "truncated" },
@@ -89,16 +88,21 @@ const CASES: readonly Case[] = [
   },
   {
     what: "a newer format",
-    records: [[RECORD_KEYS.format, encodeIndex(3n)]],
+    records: [[RECORD_KEYS.format, encodeIndex(5n)]],
     code: "version",
     key: RECORD_KEYS.format,
     messagePart: "use the program version that wrote it",
   },
-  { what: "a lost entry", change: { removals: [20n] }, code: "gap", key: "/raft/entry/20" },
-  { what: "a lost last entry", change: { removals: [30n] }, code: "gap", key: "/raft/entry/30" },
+  { what: "a lost run", change: { garbage: { from: 20n, to: 20n } }, code: "gap", key: "/raft/entry/16" },
+  {
+    what: "a lost last run",
+    change: { garbage: { from: 30n, to: 30n } },
+    code: "gap",
+    key: "/raft/entry/21",
+  },
   {
     what: "a decreasing term",
-    change: { entries: entriesOf(15, 15, 2) },
+    change: { entries: [...entriesOf(15, 15, 2), ...entriesOf(16, 30, 1)] },
     code: "inconsistent",
     key: "/raft/entry/16",
   },
@@ -144,18 +148,16 @@ test("each unusable folder is rejected with a specific error and left unchanged"
   const dir = temporaryFolder();
   const file = join(dir, "raft.mdb");
   const log = await openLog(dir, { bootstrap: MEMBERS });
-  await log.append(writeOf(entriesOf(2, 30, 1), 25));
+  await log.append(writeOf(entriesOf(2, 15, 1)));
+  await log.append(writeOf(entriesOf(16, 20, 1)));
+  await log.append(writeOf(entriesOf(21, 30, 1), 25));
   await log.compact(10n);
   await log.close();
   const intact = readFileSync(file);
   for (const { what, bytes, records = [], change, by, code, key, messagePart = ADVICE } of CASES) {
     writeFileSync(file, bytes?.(intact) ?? intact);
-    if (records.length > 0 || change !== undefined) {
-      const environment = LogEnvironment.open(file);
-      await environment.putRecords(new Map(records));
-      await environment.write([changeOf(change ?? {})]);
-      await environment.close();
-    }
+    if (records.length > 0 || change !== undefined)
+      await writeChanges(file, { ...change, records: new Map(records) });
     const before = readFileSync(file);
     const fault: unknown = await openLog(dir, by).catch((error: unknown) => error);
     expect(fault, what).toBeInstanceOf(StorageFault);
@@ -224,9 +226,9 @@ function extentOf(boundary: bigint, last: bigint): LogExtent {
   return { boundary: { index: boundary, term: 1n }, last };
 }
 
-async function twoGroups(): Promise<string> {
+async function twoGroups(keepsFormat = false): Promise<string> {
   const dir = temporaryFolder();
-  const logs = await openGroups(dir);
+  const logs = await openGroups(dir, { keepsFormat });
   for (const groupId of [0n, 7n]) {
     const log = await openGroup(logs, groupId);
     await log.append(writeOf(entriesOf(2, 6, 1), 4));
@@ -241,10 +243,7 @@ test("contradictory records reject only their own group", async () => {
     const dir = temporaryFolder();
     const file = join(dir, "raft.mdb");
     writeFileSync(file, intact);
-    const { shared } = await loadLogFile(file);
-    const environment = LogEnvironment.open(file, shared);
-    await environment.write([changeOf({ groupId: 7n, ...change })]);
-    await environment.close();
+    await writeChanges(file, { groupId: 7n, ...change });
     const logs = await openGroups(dir);
     await expect(openGroup(logs, 7n), what).rejects.toMatchObject({ code, key });
     expect(contents(await openGroup(logs, 0n)), what).toEqual(numbered(2, 6, 1));
@@ -272,7 +271,7 @@ test("a truncated record is rejected, and reported by the inspector", async () =
 });
 
 test("an entry with an overlong context is rejected, and reported by the inspector", async () => {
-  const file = await twoGroups();
+  const file = await twoGroups(true);
   const entry = recordsIn(file).find(({ name }) => name.startsWith("entries: ") && name.endsWith("\x03"));
   if (entry === undefined) throw new Error("entry 3 is not in the file");
   const claims = Buffer.from(entry.value);

@@ -5,13 +5,8 @@ import type { Entry, HardState } from "../../../src/gen/eraftpb_pb.js";
 import { environmentOptions } from "../../../src/raft/storage/lmdb/environment-options.js";
 import { LmdbFile, type TreeInfo } from "../../../src/raft/storage/lmdb/lmdb-file.js";
 import { databaseName, readTree } from "../../../src/raft/storage/lmdb/lmdb-tree.js";
-import {
-  entryRecordBytes,
-  groupChecksum,
-  HARD_STATE_BYTES,
-  newRecordMemory,
-  writeEntryRecord,
-} from "../../../src/raft/storage/log/records/record-codec.js";
+import { groupChecksum } from "../../../src/raft/storage/log/records/record-codec.js";
+import { maxEncodedBytes, RunEncoder } from "../../../src/raft/storage/log/records/run-codec.js";
 
 export interface StoredRecord {
   /** The database and the key. */
@@ -69,8 +64,11 @@ export async function putRaw(
   await root.close();
 }
 
-/** Returns the record that a group writes for an entry. */
-export function recordOf(entry: Entry, groupId = 0n, hardState?: HardState): Buffer {
-  const memory = newRecordMemory(entryRecordBytes(entry) + HARD_STATE_BYTES);
-  return memory.bytes.subarray(0, writeEntryRecord(entry, memory, 0, groupChecksum(groupId), hardState));
+/** Returns the record that a group writes for an entry, or for entries that fit into one run. */
+export function recordOf(given: Entry | readonly Entry[], groupId = 0n, hardState?: HardState): Buffer {
+  const entries = [given].flat();
+  const encoding = { hasRuns: true, checksum: groupChecksum(groupId), hardState };
+  const [run, ...others] = new RunEncoder(maxEncodedBytes(entries)).encode(entries, encoding);
+  if (run === undefined || others.length > 0) throw new Error("the entries do not form one run");
+  return run.record;
 }

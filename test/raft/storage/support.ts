@@ -12,7 +12,10 @@ import type { DurableLog, LogWrite } from "../../../src/raft/runtime/ports/log.j
 import type { GroupLog, GroupLogOptions } from "../../../src/raft/storage/group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
 import { LmdbStorage, type LmdbStorageOptions } from "../../../src/raft/storage/lmdb-storage.js";
+import { LogEnvironment } from "../../../src/raft/storage/log/environment.js";
 import type { GroupChange } from "../../../src/raft/storage/log/group-change.js";
+import { loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
+import type { SharedLog } from "../../../src/raft/storage/log/shared-log.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import type { Clock } from "../../../src/util/clock.js";
 import type { Logger } from "../../../src/util/logger.js";
@@ -96,7 +99,22 @@ export async function openGroup(
 export function changeOf(change: Partial<GroupChange>): GroupChange {
   const extent = { boundary: { index: 0n, term: 0n }, last: 0n };
   const hardState = newHardState(0n, 0n, 0n);
-  return { groupId: 0n, records: new Map(), entries: [], removals: [], extent, hardState, ...change };
+  const replacedFrom = change.entries?.[0]?.index;
+  return { groupId: 0n, records: new Map(), entries: [], replacedFrom, extent, hardState, ...change };
+}
+
+/** Writes raw changes to the file of a closed log. */
+export async function writeChanges(file: string, ...changes: readonly Partial<GroupChange>[]): Promise<void> {
+  const environment = await LogEnvironment.open(file, await loadLogFile(file));
+  await environment.write(changes.map(changeOf));
+  await environment.close();
+}
+
+/** Creates an empty file that can hold many groups. */
+export async function createEnvironment(shared: SharedLog, hasRuns: boolean): Promise<LogEnvironment> {
+  const environment = await LogEnvironment.create(join(temporaryFolder(), "raft.mdb"), hasRuns);
+  await environment.prepareForGroups(shared);
+  return environment;
 }
 
 /** Returns entries `[first, last]` of one term. Their data spells out the index and the term. */
@@ -132,9 +150,9 @@ export function numbered(first: number, last: number, term: number): string[] {
 }
 
 /** Creates a log with entries 151 to 410, committed up to 400, after conflicts, compaction and multi-page values. */
-export async function usedFolder(): Promise<string> {
+export async function usedFolder(options: Partial<LmdbStorageOptions> = {}): Promise<string> {
   const dir = temporaryFolder();
-  const log = await openLog(dir, { bootstrap: MEMBERS });
+  const log = await openLog(dir, { ...options, bootstrap: MEMBERS });
   for (let batch = 0; batch < 20; batch += 1) {
     const first = 2 + batch * 20;
     await log.append(writeOf(entriesOf(first, first + 19, 1, batch % 5 === 0 ? 6000 : 200), first));

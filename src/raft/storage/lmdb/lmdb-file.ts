@@ -3,7 +3,7 @@
 
 import { closeSync, fstatSync, openSync, readSync } from "node:fs";
 import { REBUILD_REMEDY, StorageFault } from "../storage-fault.js";
-import { META_FLAG, PAGE_HEADER_BYTES } from "./lmdb-page.js";
+import { META_FLAG, PAGE_HEADER_BYTES, pageTransaction } from "./lmdb-page.js";
 
 const MAGIC = 0xbeefc0de;
 /** The data format of lmdb-js 3.5, which stock LMDB 0.9 cannot read. */
@@ -104,7 +104,7 @@ export class LmdbFile {
     const header = Buffer.alloc(PAGE_HEADER_BYTES);
     const bytes = readSync(this.#descriptor, header, 0, PAGE_HEADER_BYTES, page * this.meta.pageBytes);
     if (bytes < PAGE_HEADER_BYTES) throw this.truncated(`page ${page} is beyond its end`);
-    return header.readBigUInt64LE(8);
+    return pageTransaction(header);
   }
 
   /** @throws StorageFault if more pages lie past the end of the file than can be free pages */

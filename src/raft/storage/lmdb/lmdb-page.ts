@@ -65,3 +65,8 @@ export function childPage(page: Buffer, node: number): number {
 export function overflowPageCount(valueBytes: number, pageBytes: number): number {
   return Math.floor((PAGE_HEADER_BYTES - 1 + valueBytes) / pageBytes) + 1;
 }
+
+/** Returns the transaction that has written the page that begins at `at`. */
+export function pageTransaction(bytes: Buffer, at = 0): bigint {
+  return bytes.readBigUInt64LE(at + 8);
+}

@@ -45,7 +45,7 @@ export class WrittenFile {
    * @throws StorageFault `unreachable`, synchronously, if the name no longer leads to this file
    */
   commit<T>(path: string, start: () => Promise<T>): Promise<T> {
-    this.#requireName(path);
+    this.requireName(path);
     const committed = start();
     if (process.platform !== "darwin") return committed;
     // LMDB flushes its pages, and then writes the meta page with O_DSYNC, which on macOS leaves it in the drive's cache. Node's
@@ -53,8 +53,11 @@ export class WrittenFile {
     return committed.then((result) => syncFile(resolve(this.#base, path)).then(() => result));
   }
 
-  /** The operating system lets a process write to a deleted file without an error. */
-  #requireName(path: string): void {
+  /**
+   * The operating system lets a process write to a deleted file without an error.
+   * @throws StorageFault `unreachable` if the name no longer leads to this file
+   */
+  requireName(path: string): void {
     const nowMs = performance.now();
     if (nowMs - this.#lookedUpMs < LOOKUP_INTERVAL_MS) return;
     if (this.#hasLost(resolve(this.#base, path))) {

@@ -1,21 +1,24 @@
 // The open file that the logs of all groups share. Coordinates writes, free space checks and file compaction.
 
 import { resolve } from "node:path";
-import type { Cancel, Clock } from "../../../util/clock.js";
+import type { Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
 import type { Logger } from "../../../util/logger.js";
+import { backgroundClock, systemClock } from "../../../util/system-clock.js";
 import { plainOptions } from "../../core/plain-options.js";
 import type { NodeId } from "../../core/types.js";
 import type { SpaceState } from "../../runtime/ports/log.js";
 import type { FolderLock } from "../folder-lock.js";
 import type { FileUsage } from "../lmdb/file-usage.js";
 import { freeBytesOf, SpaceGuard, type SpaceLimits } from "../space-guard.js";
-import { StorageFault } from "../storage-fault.js";
+import { failedWrite, StorageFault } from "../storage-fault.js";
 import { NO_LOG } from "./batch-plan.js";
 import { DEFAULT_COMPACT_FILE_BYTES, FileCompaction } from "./compaction/file-compaction.js";
 import { EntryCache } from "./entry-cache.js";
 import type { LogEnvironment } from "./environment.js";
 import { GroupWriter } from "./group-writer.js";
+import { IdleFlush } from "./idle-flush.js";
+import { summarizeBatch } from "./loading/batch-summary.js";
 import type { LoadedFile } from "./loading/load-log.js";
 import { type OpenedLog, openLogFolder } from "./loading/open-log.js";
 import { LogWriter } from "./log-writer.js";
@@ -30,6 +33,8 @@ export interface LogFileOptions {
   readonly nodeId: NodeId;
   /** @internal Uses `nodeId` only for a new log. An existing one keeps its own. */
   readonly keepsStoredId?: boolean | undefined;
+  /** @internal Keeps the format that 0.14.0 reads, also for a new log, until `enableNewestFormat` is called. */
+  readonly keepsFormat?: boolean | undefined;
   /** A write that takes longer than this stops the node. Time spent waiting for Node's thread pool does not count. Default 30,000. */
   readonly watchdogMs?: number | undefined;
   /** Default: no logging. */
@@ -78,23 +83,6 @@ const DEFAULT_WATCHDOG_MS = 30_000;
 const DEFAULT_CACHE_BYTES = 2 * 1024 * 1024;
 const CLOSE_TIMEOUT_MS = 10_000;
 
-/** Sets a timer that does not keep the process alive. */
-function afterIfAlive(delayMs: number, run: () => void): Cancel {
-  const timer = setTimeout(run, delayMs).unref();
-  return () => clearTimeout(timer);
-}
-
-const systemClock: LogClock = {
-  nowMs: () => performance.now(),
-  after(delayMs, run) {
-    const timer = setTimeout(run, delayMs);
-    return () => clearTimeout(timer);
-  },
-  soon(run) {
-    setImmediate(run);
-  },
-};
-
 export class LogFile {
   readonly identity: LogIdentity;
   readonly loaded: LoadedFile;
@@ -107,6 +95,7 @@ export class LogFile {
   readonly #lock: FolderLock;
   readonly #clock: LogClock;
   readonly #compaction: FileCompaction;
+  readonly #idleFlush: IdleFlush;
   #environment: LogEnvironment;
   #prepared: Promise<void> | undefined;
   #closing: Promise<void> | undefined;
@@ -120,6 +109,7 @@ export class LogFile {
     this.#environment = environment;
     this.#lock = lock;
     this.#clock = options.clock ?? systemClock;
+    this.#idleFlush = new IdleFlush(options.clock ?? backgroundClock, () => this.#flushMetaPage());
     this.cache = new EntryCache(options.cacheBytes ?? DEFAULT_CACHE_BYTES);
     this.writer = this.#makeWriter(environment.file);
     const freeBytes = options.freeBytes ?? (() => freeBytesOf(options.dir));
@@ -148,6 +138,8 @@ export class LogFile {
     const opened = await openLogFolder(options);
     try {
       const file = new LogFile(opened, options);
+      file.#reportLostBatch();
+      if (options.keepsFormat !== true) opened.environment.useRuns();
       await file.guard.start();
       file.#compaction.maybeRun();
       return file;
@@ -172,6 +164,16 @@ export class LogFile {
       limits: this.guard.limits,
       diskFreeBytes: this.guard.freeBytes,
     };
+  }
+
+  /** Upgrades the file to the format with runs and one flush for each batch, after which 0.14.0 cannot read it. */
+  async enableNewestFormat(): Promise<void> {
+    if (this.#environment.hasRuns) return;
+    this.requireOpen();
+    await this.writer.writeExclusively(() => {
+      this.#environment.useRuns();
+      return this.#environment.writeFormat();
+    });
   }
 
   /** Upgrades the file, once, to hold groups other than group 0. */
@@ -227,12 +229,35 @@ export class LogFile {
     await this.#endsInTime(this.#compaction.stop());
     await groups();
     await this.writer.stop();
+    this.#idleFlush.stop();
+    await this.#removeReceipt();
     if (await this.#endsInTime(this.#environment.close())) return this.#lock.release();
     // Keep the lock: the write that is stuck inside lmdb may still complete.
     this.options.logger?.error(
       { file: this.#environment.file },
       "LMDB does not close the file: restart the node",
     );
+  }
+
+  /** Makes the last meta page durable, and spares the next start the search for a lost batch. If it fails, the next start proceeds as after a crash. */
+  async #removeReceipt(): Promise<void> {
+    if (!this.#environment.hasReceipt || this.writer.failure !== undefined) return;
+    await this.#endsInTime(this.#environment.writeFormat().catch(() => {}));
+  }
+
+  #flushMetaPage(): void {
+    const environment = this.#environment;
+    if (!environment.isMetaPagePending || this.writer.failure !== undefined) return;
+    environment
+      .flushMetaPage()
+      .catch((error: unknown) => this.writer.fail(failedWrite(environment.file, error)));
+  }
+
+  #reportLostBatch(): void {
+    const { lostBatch } = this.loaded;
+    if (lostBatch === undefined) return;
+    const fields = { file: this.#environment.file, ...summarizeBatch(lostBatch) };
+    this.options.logger?.info(fields, "restored the last batch of the log, whose commit was interrupted");
   }
 
   /** After a failed write lmdb may never finish closing. */
@@ -253,6 +278,7 @@ export class LogFile {
       onBatch: (bytes) => {
         this.#compaction.batchEnded();
         this.guard.wrote(bytes);
+        if (this.#environment.isMetaPagePending) this.#idleFlush.batchEnded();
       },
       onFatal: (error) => this.#reportFailure(error),
       watchdogMs: this.options.watchdogMs ?? DEFAULT_WATCHDOG_MS,
@@ -261,12 +287,12 @@ export class LogFile {
   }
 
   #makeGuard(freeBytes: () => Promise<number>): SpaceGuard {
-    const { clock, space = {} } = this.options;
+    const { clock = backgroundClock, space = {} } = this.options;
     return new SpaceGuard({
       limits: space,
       usedBytes: () => this.#environment.stats().usedBytes,
       freeBytes,
-      after: (delayMs, run) => clock?.after(delayMs, run) ?? afterIfAlive(delayMs, run),
+      after: (delayMs, run) => clock.after(delayMs, run),
     });
   }
 

@@ -1,8 +1,8 @@
 // Tracks the positions of the entries of all groups except group 0. They share one database, in write order. A replaced,
 // truncated or compacted entry stays in place, dead, until enough are dead to justify a scan of all entries. Each page is then
-// rewritten once for many deletions, instead of once for each.
+// rewritten once for many deletions, instead of once for each. A run is deleted when all of its entries are dead.
 
-import type { GroupId, LogIndex } from "../../core/types.js";
+import type { GroupId } from "../../core/types.js";
 import { EntryPositions } from "./entry-positions.js";
 import type { GroupChange } from "./group-change.js";
 import { type GroupEntryKey, groupEntryKey, readGroupKey } from "./records/group-keys.js";
@@ -24,6 +24,14 @@ export interface SharedGroup {
   readonly checksum: number;
 }
 
+/** A scan of the entries, by their sequence numbers. */
+interface Walk {
+  from: number;
+  readonly end: number;
+  /** The dead entries at the start of the scan, less those that it has deleted. */
+  left: number;
+}
+
 export class SharedLog {
   readonly #groups = new Map<GroupId, SharedGroup>();
   /** The number of entries of each damaged group. None of them is deleted. */
@@ -34,11 +42,13 @@ export class SharedLog {
   #stored = 0;
   /** Total size of those entries. */
   #storedBytes = 0;
-  #walk: { from: number; readonly end: number } | undefined;
+  /** The dead entries that the last scan has left, because their runs have live ones too. They must not cause the next scan. */
+  #spared = 0;
+  #walk: Walk | undefined;
 
-  /** Records an entry that was found while loading the file. */
-  found(sequence: number, bytes: number): void {
-    this.#stored += 1;
+  /** Records a run that was found while loading the file. */
+  found({ sequence, count }: GroupEntryKey, bytes: number): void {
+    this.#stored += count;
     this.#storedBytes += bytes;
     this.#next = Math.max(this.#next, sequence + 1);
   }
@@ -97,8 +107,9 @@ export class SharedLog {
     this.#kept.delete(groupId);
   }
 
-  positionOf(groupId: GroupId, index: LogIndex): number | undefined {
-    return this.#groups.get(groupId)?.positions.at(index);
+  /** Returns undefined for a group that is damaged or unknown. */
+  positionsOf(groupId: GroupId): EntryPositions | undefined {
+    return this.#groups.get(groupId)?.positions;
   }
 
   /** The sequence number of the next entry to be written. */
@@ -106,14 +117,14 @@ export class SharedLog {
     return this.#next;
   }
 
-  /** Number of entries that belong to a log. */
-  get size(): number {
-    return this.#live;
+  /** Number of entries in the file, including dead ones. */
+  get stored(): number {
+    return this.#stored;
   }
 
-  /** Number of dead entries still in the file. */
+  /** Number of dead entries that wait to be deleted. */
   get dead(): number {
-    return this.#stored - this.#live;
+    return Math.max(0, this.#stored - this.#live - this.#spared);
   }
 
   /** Whether keys are due to be deleted. */
@@ -125,38 +136,50 @@ export class SharedLog {
 
   /** Starts a scan regardless of the thresholds, for example when space is low. */
   collectAll(): void {
-    if (this.dead > 0) this.#walk ??= { from: 0, end: this.#next };
+    if (this.#stored > this.#live) this.#walk ??= this.#newWalk();
   }
 
-  /** Returns up to `limit` keys of dead entries, which the caller must delete. */
+  /** Returns up to `limit` keys of dead runs, which the caller must delete. */
   collect(limit: number, keys: KeyReader): Buffer[] {
     const dead: Buffer[] = [];
     if (!this.isCollecting || limit === 0) return dead;
-    this.#walk ??= { from: 0, end: this.#next };
+    this.#walk ??= this.#newWalk();
+    const walk = this.#walk;
     let looks = limit * KEYS_SCANNED_PER_DELETION;
-    for (const key of keys(groupEntryKey(this.#walk.from, 0n, 0n), looks)) {
-      const entry = readGroupKey(key);
-      if (entry?.kind !== "entry" || entry.sequence >= this.#walk.end) break;
+    let deleted = 0;
+    for (const key of keys(groupEntryKey(walk.from, 0n, 0n), looks)) {
+      const run = readGroupKey(key);
+      if (run?.kind !== "entry" || run.sequence >= walk.end) break;
       looks -= 1;
-      this.#walk.from = entry.sequence + 1;
-      if (!this.isAlive(entry)) dead.push(key);
-      if (dead.length === limit) break;
+      walk.from = run.sequence + 1;
+      if (this.isAlive(run)) continue;
+      deleted += run.count;
+      if (dead.push(key) === limit) break;
     }
-    if (looks > 0 && dead.length < limit) this.#walk = undefined;
-    this.#storedBytes -= dead.length * this.#entryBytes;
-    this.#stored -= dead.length;
+    this.#storedBytes -= deleted * this.#entryBytes;
+    this.#stored -= deleted;
+    walk.left -= deleted;
+    if (looks > 0 && dead.length < limit) {
+      this.#walk = undefined;
+      this.#spared = Math.max(0, walk.left);
+    }
     return dead;
   }
 
-  /** Whether the entry under a key still belongs to a log. */
-  isAlive({ groupId, index, sequence }: GroupEntryKey): boolean {
-    return this.#kept.has(groupId) || this.positionOf(groupId, index) === sequence;
+  #newWalk(): Walk {
+    return { from: 0, end: this.#next, left: this.#stored - this.#live };
+  }
+
+  /** Whether an entry of this run still belongs to a log. */
+  isAlive(run: GroupEntryKey): boolean {
+    return this.#kept.has(run.groupId) || this.positionsOf(run.groupId)?.hasAnyOf(run) === true;
   }
 
   /** Records that the file was replaced by one with `stored` entries. */
   moved(stored: number): void {
     this.#storedBytes = stored * this.#entryBytes;
     this.#stored = stored;
+    this.#spared = 0;
     this.#walk = undefined;
   }
 

@@ -1,8 +1,6 @@
 // Reads the data of groups other than group 0 for inspection tools, skipping damaged parts.
 
-import type { GroupId } from "../../core/types.js";
-import type { LmdbFile, TreeInfo } from "../lmdb/lmdb-file.js";
-import { readTree } from "../lmdb/lmdb-tree.js";
+import type { GroupId, LogIndex } from "../../core/types.js";
 import { EntryReplay } from "../log/loading/entry-replay.js";
 import {
   FIRST_ENTRY,
@@ -11,12 +9,15 @@ import {
   groupKeyName,
   groupRecordKey,
   readGroupKey,
+  sequenceIn,
 } from "../log/records/group-keys.js";
-import { entryKeyName, GROUP_RECORD_KEYS, type GroupRecordKey } from "../log/records/keys.js";
-import { entryRecordIndex, entryRecordProblem, groupChecksum } from "../log/records/record-codec.js";
+import { GROUP_RECORD_KEYS, type GroupRecordKey, runKeyName } from "../log/records/keys.js";
+import { groupChecksum } from "../log/records/record-codec.js";
 import { decodeGroupState, decodeMembership, decodeSnapshot } from "../log/records/record-values.js";
+import { claimedRun, isRecordOf } from "../log/records/run-codec.js";
 import { quotedKey } from "../storage-fault.js";
 import { type LogProblem, type LogRecords, readSealed } from "./log-items.js";
+import type { StoredTree } from "./stored-tree.js";
 
 export interface GroupList {
   /** The groups in the file that were not removed. */
@@ -33,21 +34,19 @@ export type GroupRecords = Pick<
 
 const NO_RECORD = Buffer.alloc(0);
 
-/** An entry in its on-disk form. */
-export interface StoredEntry {
+/** A run in its on-disk form. */
+export interface StoredRun {
   readonly key: GroupEntryKey;
   readonly record: Buffer;
-  /** Whether the entry belongs to the log. Undefined if the data needed to decide is damaged. */
-  readonly isAlive: boolean | undefined;
 }
 
 /** Lists all groups except group 0 that have a record. */
-export function listGroups(file: LmdbFile, tree: TreeInfo | undefined): GroupList {
+export function listGroups(tree: StoredTree | undefined): GroupList {
   const groupIds = new Set<GroupId>();
   const removed = new Set<GroupId>();
   let isComplete = true;
   const span = { from: FIRST_RECORD, to: FIRST_ENTRY };
-  for (const item of tree === undefined ? [] : readTree(file, tree, span)) {
+  for (const item of tree?.items(span) ?? []) {
     const key = item.key && readGroupKey(item.key);
     if (key === undefined) isComplete = false;
     if (key?.kind !== "record") continue;
@@ -64,14 +63,13 @@ export class GroupInspection {
   readonly #replay: EntryReplay | undefined;
 
   constructor(
-    private readonly file: LmdbFile,
-    private readonly tree: TreeInfo,
+    private readonly tree: StoredTree,
     private readonly groupId: GroupId,
     /** All groups in the file. */
     private readonly groupIds: readonly GroupId[],
   ) {
     const state = this.#read(GROUP_RECORD_KEYS.state, decodeGroupState);
-    const replay = state && new EntryReplay(file.file, groupId, state);
+    const replay = state && new EntryReplay(tree.file.file, groupId, state);
     if (replay !== undefined && this.#takeAll(replay)) this.#replay = replay;
     const boundary = state?.extent.boundary;
     this.records = {
@@ -84,55 +82,55 @@ export class GroupInspection {
     };
   }
 
-  /** Yields the entries in write order, including dead ones, and any damage between them. */
-  *entries(): Generator<StoredEntry | LogProblem> {
-    const positions = this.#replay?.positions;
-    for (const { key, record, problem } of this.#storedEntries()) {
+  /** Yields the runs in write order, including dead ones, and any damage between them. */
+  *runs(): Generator<StoredRun | LogProblem> {
+    for (const { key, record, problem } of this.#storedRuns()) {
       if (problem !== undefined) yield problem;
-      else if (key?.groupId === this.groupId) {
-        yield { key, record, isAlive: positions && positions.at(key.index) === key.sequence };
-      }
+      else if (key?.groupId === this.groupId) yield { key, record };
     }
   }
 
-  /** Replays all entries. Returns false if an entry's key is lost, because that entry may have replaced any earlier one. */
+  /** Whether this entry of a run is known not to belong to the log. */
+  isDead(run: GroupEntryKey, index: LogIndex): boolean {
+    return this.#replay !== undefined && this.#replay.positions.at(index) !== sequenceIn(run, index);
+  }
+
+  /** Replays all runs. Returns false if the key of one is lost, because it may have replaced any earlier entry. */
   #takeAll(replay: EntryReplay): boolean {
     const checksum = groupChecksum(this.groupId);
     let isComplete = true;
-    for (const { key, record } of this.#storedEntries()) {
-      const index = entryRecordIndex(record);
-      const isIntact = index !== undefined && entryRecordProblem(index, record, checksum) === undefined;
+    for (const { key, record } of this.#storedRuns()) {
+      const claimed = claimedRun(record) ?? key;
+      const isIntact = isRecordOf(checksum, record);
       const isOwn = key?.groupId === this.groupId;
-      if (isOwn && !isIntact && this.#isOfAnother(record)) continue;
-      if (isOwn && (index === undefined || index === key.index)) replay.take(key, record, isIntact);
+      // The key of another group's record is damaged, and has replaced nothing in this group.
+      if (isOwn && !isIntact && this.groupIds.some((id) => isRecordOf(groupChecksum(id), record))) continue;
+      if (isOwn && claimed?.index === key.index && claimed.count === key.count)
+        replay.take(key, record, isIntact);
       else if (key === undefined || isOwn) isComplete = false;
       else if (isIntact) {
         isComplete = false;
-        const place = groupKeyName(key.groupId, entryKeyName(key.index));
+        const place = groupKeyName(key.groupId, runKeyName(key));
         this.problems.push({ place, problem: `the key is damaged: the entry is of group ${this.groupId}` });
       }
     }
     return isComplete;
   }
 
-  /** Whether the record belongs to another group. If so, its key is damaged, and it replaced nothing in this group. */
-  #isOfAnother(record: Buffer): boolean {
-    const index = entryRecordIndex(record);
-    if (index === undefined) return false;
-    return this.groupIds.some((id) => entryRecordProblem(index, record, groupChecksum(id)) === undefined);
-  }
-
-  /** Yields the entries of all groups. A missing key may mean several lost entries; a missing record means only that one. */
-  *#storedEntries(): Generator<{
+  /** Yields the runs of all groups. A missing key may mean several lost runs; a missing record means only that one. */
+  *#storedRuns(): Generator<{
     readonly key: GroupEntryKey | undefined;
     readonly record: Buffer;
     readonly problem?: LogProblem;
   }> {
-    for (const item of readTree(this.file, this.tree, { from: FIRST_ENTRY })) {
+    for (const item of this.tree.items({ from: FIRST_ENTRY })) {
       const key = item.key && readGroupKey(item.key);
       if (key?.kind === "record") continue;
       if (item.kind === "value" && key !== undefined) yield { key, record: item.value };
-      else {
+      else if (item.kind === "damage" && key !== undefined) {
+        const place = groupKeyName(key.groupId, runKeyName(key));
+        yield { key, record: NO_RECORD, problem: { place, problem: item.problem } };
+      } else {
         const place = item.kind === "damage" ? item.place : quotedKey(item.key);
         const problem = item.kind === "damage" ? item.problem : "the key is unknown to this program";
         yield { key, record: NO_RECORD, problem: { place, problem } };
@@ -143,7 +141,7 @@ export class GroupInspection {
   #read<T>(key: GroupRecordKey, decode: (payload: Uint8Array) => T): T | undefined {
     const wanted = groupRecordKey(this.groupId, key);
     let record: Buffer | undefined;
-    for (const item of readTree(this.file, this.tree, { from: wanted, to: wanted })) {
+    for (const item of this.tree.items({ from: wanted, to: wanted })) {
       if (item.kind === "value" && item.key.equals(wanted)) record = item.value;
     }
     return readSealed(this.groupId, key, record, decode, this.problems);

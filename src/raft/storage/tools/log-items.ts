@@ -4,14 +4,11 @@ import type { Entry, HardState, Snapshot } from "../../../gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../../gen/records/raft_pb.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
 import { groupKeyName } from "../log/records/group-keys.js";
-import { entryKeyName, type GroupRecordKey, RECORD_KEYS, type RecordKey } from "../log/records/keys.js";
-import {
-  entryRecordProblem,
-  groupChecksum,
-  readEntryRecord,
-  unsealRecord,
-} from "../log/records/record-codec.js";
+import { type GroupRecordKey, RECORD_KEYS, type RecordKey, runKeyName } from "../log/records/keys.js";
+import { groupChecksum, unsealRecord } from "../log/records/record-codec.js";
 import type { LogIdentity, LogPosition } from "../log/records/record-values.js";
+import type { Run } from "../log/records/run.js";
+import { bytesInRun, readRun, runProblem } from "../log/records/run-codec.js";
 
 /** A defect in the file. */
 export interface LogProblem {
@@ -47,25 +44,34 @@ export type LogItem =
   | {
       readonly kind: "entry";
       readonly entry: Entry;
+      /** The entry's share of its record. The last entry of a run is charged for the header. */
       readonly recordBytes: number;
       readonly standing: EntryStanding;
     }
   | ({ readonly kind: "damage" } & LogProblem);
 
-/** Decodes an entry's record, or describes its damage. */
-export function readEntry(
+/** Decodes the entries of a run, or describes its damage. */
+export function* itemsOfRun(
   groupId: GroupId,
-  index: LogIndex,
-  value: Buffer,
-  standing: EntryStanding,
-): LogItem {
-  const name = groupKeyName(groupId, entryKeyName(index));
-  const problem = entryRecordProblem(index, value, groupChecksum(groupId));
-  if (problem === "malformed") return damage(name, "the record contradicts itself");
+  run: Run,
+  record: Buffer,
+  standingOf: (index: LogIndex) => EntryStanding,
+): Generator<LogItem> {
+  const problem = runProblem(run, record, groupChecksum(groupId));
   if (problem !== undefined) {
-    return damage(name, "the checksum does not match: the record was damaged after it was written");
+    const text =
+      problem === "malformed"
+        ? "the record contradicts itself"
+        : "the checksum does not match: the record was damaged after it was written";
+    yield damage(groupKeyName(groupId, runKeyName(run)), text);
+    return;
   }
-  return { kind: "entry", entry: readEntryRecord(value), recordBytes: value.length, standing };
+  let bytesLeft = record.length;
+  for (const entry of readRun(run, record)) {
+    const recordBytes = entry.index === run.index ? bytesLeft : bytesInRun(entry);
+    bytesLeft -= recordBytes;
+    yield { kind: "entry", entry, recordBytes, standing: standingOf(entry.index) };
+  }
 }
 
 export function damage(place: string, problem: string): LogItem {

@@ -9,10 +9,10 @@ import { newHardState } from "../../core/messages.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
 import { FolderLock } from "../folder-lock.js";
 import { NO_LOG } from "../log/batch-plan.js";
-import { LogEnvironment } from "../log/environment.js";
 import type { GroupChange } from "../log/group-change.js";
 import { type LoadedFile, loadLogFile } from "../log/loading/load-log.js";
 import type { LoadedLog } from "../log/loading/loaded-log.js";
+import { openLoadedFile } from "../log/loading/open-log.js";
 import { RECORD_KEYS, type RecordKey } from "../log/records/keys.js";
 import { encodeIdentity, type LogIdentity } from "../log/records/record-values.js";
 import { StorageFault } from "../storage-fault.js";
@@ -79,11 +79,11 @@ export class MembershipRewrite {
 
   /** Writes all changes in one transaction: after a crash, either all of them are on disk or none. */
   async apply({ clusterId, memberships, tombstones }: RewriteTarget): Promise<void> {
-    const { shared, isShared } = this.loaded;
+    const { shared } = this.loaded;
     const changes = [...memberships].map(([groupId, membership]) => this.#rewritten(groupId, membership));
     const first = changes.find(({ groupId }) => groupId === 0n) ?? emptyChange(0n);
     const identity = encodeIdentity({ ...this.identity, clusterId });
-    const environment = LogEnvironment.open(this.file, isShared ? shared : undefined);
+    const environment = await openLoadedFile(this.file, this.loaded);
     try {
       if (tombstones.length > 0) await environment.prepareForGroups(shared);
       await environment.write([
@@ -113,7 +113,7 @@ export class MembershipRewrite {
 
 function emptyChange(groupId: GroupId): GroupChange {
   const { extent, hardState } = NO_LOG;
-  return { groupId, records: new Map(), entries: [], removals: [], extent, hardState };
+  return { groupId, records: new Map(), entries: [], extent, hardState };
 }
 
 async function readIdentity(file: string): Promise<LogIdentity> {

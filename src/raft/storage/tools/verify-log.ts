@@ -7,7 +7,8 @@ import { type LmdbFileReport, verifyOpenFile } from "../lmdb/lmdb-verify.js";
 import { loadOpenLog } from "../log/loading/load-log.js";
 import { contradictions } from "../log/loading/record-consistency.js";
 import { GROUPS_DATABASE, groupKeyName } from "../log/records/group-keys.js";
-import { ENTRIES_DATABASE, entryKeyName, RECORD_KEYS, unknownFormat } from "../log/records/keys.js";
+import { ENTRIES_DATABASE, entryKeyName, RECORD_KEYS, runKeyName } from "../log/records/keys.js";
+import { formatOf, unknownFormat } from "../log/records/log-format.js";
 import type { LogPosition } from "../log/records/record-values.js";
 import { StorageFault } from "../storage-fault.js";
 import type { LogInspector } from "./inspect-log.js";
@@ -109,10 +110,10 @@ class LogScan {
 
   /** Checks the other groups as a node does, and reports the first problem of each. */
   async checkOtherGroups(): Promise<void> {
-    const { path, file, groupId, groups } = this.#inspector;
+    const { path, file, groupId, groups, lostBatch } = this.#inspector;
     if (groupId !== 0n || (groups.groupIds.length === 0 && groups.isComplete)) return;
     try {
-      const loaded = await loadOpenLog(file);
+      const loaded = await loadOpenLog(file, lostBatch);
       loaded.groups.delete(0n);
       this.#otherGroups = loaded.groups.size;
       for (const found of loaded.groups.values()) {
@@ -126,8 +127,10 @@ class LogScan {
 
   checkRecords(): void {
     const { records } = this.#inspector;
-    const unknown = records.formatVersion === undefined ? undefined : unknownFormat(records.formatVersion);
-    if (unknown !== undefined) this.#add({ place: RECORD_KEYS.format, problem: unknown });
+    const { formatVersion } = records;
+    if (formatVersion !== undefined && formatOf(formatVersion) === undefined) {
+      this.#add({ place: RECORD_KEYS.format, problem: unknownFormat(formatVersion) });
+    }
     for (const { key, problem } of contradictions(records)) this.#add({ place: key, problem });
     // A node accepts this: it results from a crash during a snapshot installation, and the next start fixes it.
     const { lastIndex, membership } = records;
@@ -199,13 +202,16 @@ class LogScan {
     }
   }
 
-  /** Reports a gap, unless it is a single entry that was already reported as damaged. */
+  /** Reports a gap, unless it is a single run that was already reported as damaged. */
   #checkGap(before: LogIndex, after: LogIndex): void {
     const from = before + 1n;
     const to = after - 1n;
     if (from > to) return;
-    if (from === to && this.#damagedKeys.has(this.#nameOf(from))) return;
-    const place = from === to ? this.#nameOf(from) : `${this.#nameOf(from)} to ${to}`;
+    const place = groupKeyName(
+      this.#inspector.groupId,
+      runKeyName({ index: to, count: Number(to - before) }),
+    );
+    if (this.#damagedKeys.has(place)) return;
     const problem = "missing or damaged although it belongs to the log";
     this.#add({ place, problem: from === to ? problem : `${to - from + 1n} entries are ${problem}` });
   }

@@ -12,6 +12,7 @@ import {
 import { NEWEST_FORMAT } from "../../../machine/formats.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { copyWarning, isDisplaced } from "../../../raft/runtime/status/own-address.js";
+import { NEWEST_LOG_FORMAT } from "../../../raft/storage/log/records/log-format.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../monitoring/node-usage.js";
 import { advertisedOf } from "../../process/addresses.js";
@@ -35,6 +36,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
     version,
     incarnation,
     typedMachineFormat: NEWEST_FORMAT,
+    logFormat: NEWEST_LOG_FORMAT,
     ...host.monitors.machines.versions("led"),
     nowMs: BigInt(Date.now()),
     outOfSpace: log.space !== "ok",

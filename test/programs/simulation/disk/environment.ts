@@ -1,22 +1,15 @@
 // Replaces src/raft/storage/log/environment.ts. Stores a log's entries and records on a simulated disk, sealed as in LMDB. Supports
-// only group 0, because every simulated node has its own log.
+// only group 0, because every simulated node has its own log. Each entry has a record of its own, which a write can tear.
 
 import type { Entry } from "../../../../src/gen/eraftpb_pb.js";
-import { entrySize } from "../../../../src/raft/core/messages.js";
 import type { GroupId, LogIndex } from "../../../../src/raft/core/types.js";
 import type { FileUsage } from "../../../../src/raft/storage/lmdb/file-usage.js";
-import type { EntryRecords } from "../../../../src/raft/storage/log/environment.js";
-import type { GroupChange } from "../../../../src/raft/storage/log/group-change.js";
-import { entryKeyName, type RecordKey } from "../../../../src/raft/storage/log/records/keys.js";
-import {
-  entryRecordBytes,
-  entryRecordProblem,
-  newRecordMemory,
-  readEntryRecord,
-  sealRecord,
-  writeEntryRecord,
-} from "../../../../src/raft/storage/log/records/record-codec.js";
-import { damagedRecord, missingEntry } from "../../../../src/raft/storage/storage-fault.js";
+import type { FirstGroupChange } from "../../../../src/raft/storage/log/first-group-store.js";
+import { RECORD_KEYS, type RecordKey } from "../../../../src/raft/storage/log/records/keys.js";
+import { sealRecord, unsealRecord } from "../../../../src/raft/storage/log/records/record-codec.js";
+import { maxEncodedBytes, RunEncoder } from "../../../../src/raft/storage/log/records/run-codec.js";
+import { type EntrySource, readStoredEntries } from "../../../../src/raft/storage/log/stored-entries.js";
+import { damagedRecord } from "../../../../src/raft/storage/storage-fault.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import { type Disk, diskOf, type LogImage } from "./disk.js";
 
@@ -26,9 +19,12 @@ export class LogEnvironment {
   readonly groupStore = undefined;
   readonly isCollecting = false;
   readonly isWaitingForThread = false;
+  readonly hasRuns = false;
+  readonly hasReceipt = false;
+  readonly isMetaPagePending = false;
 
   constructor(
-    readonly file: string,
+    public file: string,
     private readonly disk: Disk,
     private readonly image: LogImage,
   ) {}
@@ -39,22 +35,17 @@ export class LogEnvironment {
     return new LogEnvironment(file, disk, disk.beginLogCopy());
   }
 
-  named(file: string): LogEnvironment {
-    return new LogEnvironment(file, this.disk, this.image);
+  renamedTo(file: string): void {
+    this.file = file;
   }
 
-  write(changes: readonly GroupChange[]): Promise<boolean> {
+  useRuns(): void {}
+
+  write(changes: readonly FirstGroupChange[]): Promise<boolean> {
     const { image } = this;
-    const entries = changes.flatMap((change) =>
-      change.entries.map((entry) => [entry.index, encode(entry)] as const),
-    );
-    const records = changes.flatMap((change) =>
-      [...change.records].map(([key, payload]) => [key, sealRecord(key, payload)] as const),
-    );
+    const entries = changes.flatMap((change) => encode(change.entries));
     const finish = (): void => {
-      image.peakEntries = Math.max(image.peakEntries, image.entries.size);
-      for (const { removals } of changes) for (const index of removals) image.entries.delete(index);
-      for (const [key, record] of records) image.records.set(key, record);
+      for (const change of changes) finishChange(image, change);
     };
     const perform = (): void => {
       for (const [index, record] of entries) image.entries.set(index, record);
@@ -75,44 +66,34 @@ export class LogEnvironment {
   }
 
   readEntries(_: GroupId, low: LogIndex, high: LogIndex, maxBytes: number): Entry[] {
-    const result: Entry[] = [];
-    let bytes = 0;
-    for (let index = low; index < high; index += 1n) {
-      const record = this.#readRecord(index);
-      if (record === undefined) throw missingEntry(this.file, entryKeyName(index));
-      const entry = readEntryRecord(Buffer.from(record));
-      bytes += entrySize(entry);
-      if (bytes > maxBytes && result.length > 0) break;
-      result.push(entry);
+    const source: EntrySource = {
+      groupId: 0n,
+      find: (index) => {
+        const record = this.image.entries.get(index);
+        return record && { run: { index, count: 1 }, record: Buffer.from(record), last: index };
+      },
+    };
+    return readStoredEntries(this.file, source, low, high, maxBytes);
+  }
+
+  readAllRecords(): ReadonlyMap<RecordKey, Uint8Array> {
+    const records = new Map<RecordKey, Uint8Array>();
+    for (const key of Object.values(RECORD_KEYS)) {
+      const record = this.image.records.get(key);
+      if (record === undefined) continue;
+      const payload = unsealRecord(key, record);
+      if (payload === undefined) throw damagedRecord(this.file, key);
+      records.set(key, payload);
     }
-    return result;
+    return records;
   }
 
-  readRecords(from: LogIndex, to: LogIndex, maxBytes: number): EntryRecords {
-    const records: Buffer[] = [];
-    let bytes = 0;
-    for (let index = from; index <= to && bytes < maxBytes; index += 1n) {
-      const record = this.#readRecord(index);
-      if (record === undefined) break;
-      records.push(record);
-      bytes += record.length;
-    }
-    return { first: from, records };
-  }
-
-  readAllRecords(): ReadonlyMap<string, Buffer> {
-    return new Map(this.image.records);
-  }
-
-  writeRecords(
-    { first, records }: EntryRecords,
-    about: ReadonlyMap<RecordKey, Buffer> = new Map(),
-  ): Promise<void> {
+  fill(change: FirstGroupChange): Promise<void> {
     const { image } = this;
-    return this.disk.write(`a copy of ${records.length} entries`, () => {
-      for (const [at, record] of records.entries()) image.entries.set(first + BigInt(at), record);
-      for (const [key, record] of about) image.records.set(key, record);
-      image.peakEntries = image.entries.size;
+    const entries = encode(change.entries);
+    return this.disk.write(`a copy of ${entries.length} entries`, () => {
+      for (const [index, record] of entries) image.entries.set(index, record);
+      finishChange(image, change);
     });
   }
 
@@ -125,16 +106,25 @@ export class LogEnvironment {
   }
 
   async close(): Promise<void> {}
-
-  #readRecord(index: LogIndex): Buffer | undefined {
-    const record = this.image.entries.get(index);
-    if (record === undefined || entryRecordProblem(index, record) === undefined) return record;
-    throw damagedRecord(this.file, entryKeyName(index));
-  }
 }
 
-function encode(entry: Entry): Buffer {
-  const memory = newRecordMemory(entryRecordBytes(entry));
-  writeEntryRecord(entry, memory, 0);
-  return memory.bytes;
+function encode(entries: readonly Entry[]): (readonly [LogIndex, Buffer])[] {
+  return entries.flatMap((entry) =>
+    new RunEncoder(maxEncodedBytes([entry]))
+      .encode([entry], { hasRuns: false })
+      .map(({ index, record }) => [index, record] as const),
+  );
+}
+
+/** Does all that a change does besides putting its entries. */
+function finishChange(image: LogImage, { entries, records, replacedFrom, garbage }: FirstGroupChange): void {
+  image.peakEntries = Math.max(image.peakEntries, image.entries.size);
+  if (replacedFrom !== undefined) {
+    let index = replacedFrom + BigInt(entries.length);
+    while (image.entries.delete(index)) index += 1n;
+  }
+  if (garbage !== undefined) {
+    for (let index = garbage.from; index <= garbage.to; index += 1n) image.entries.delete(index);
+  }
+  for (const [key, payload] of records) image.records.set(key, sealRecord(key, payload));
 }

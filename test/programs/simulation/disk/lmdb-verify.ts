@@ -7,6 +7,9 @@ import { diskOf } from "./disk.js";
 
 export const LmdbFile = { open: (file: string) => ({ file, close: () => {} }) };
 
+/** A simulated write is whole or lost, so there is nothing to find. */
+export async function findLostBatch(): Promise<undefined> {}
+
 export async function verifyOpenFile(
   { file: path }: ReturnType<typeof LmdbFile.open>,
   root: LmdbRecordVisitor,

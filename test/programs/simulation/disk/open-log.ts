@@ -6,6 +6,8 @@ import {
   loadLogFile,
 } from "../../../../src/raft/storage/log/loading/load-log.js";
 import type { LogFolder } from "../../../../src/raft/storage/log/loading/open-log.js";
+import { RECORD_KEYS } from "../../../../src/raft/storage/log/records/keys.js";
+import { formatRecord } from "../../../../src/raft/storage/log/records/receipt.js";
 import { sealRecord } from "../../../../src/raft/storage/log/records/record-codec.js";
 import type { LogIdentity } from "../../../../src/raft/storage/log/records/record-values.js";
 import { blankLog, diskOf } from "./disk.js";
@@ -24,6 +26,7 @@ export async function openLogFolder({ dir, clusterId, nodeId }: LogFolder): Prom
   const disk = diskOf(dir);
   if (disk.log === undefined) {
     const log = blankLog();
+    log.records.set(RECORD_KEYS.format, formatRecord(1n));
     for (const [key, payload] of initialRecords(identity)) log.records.set(key, sealRecord(key, payload));
     await disk.write("a new log", () => {
       disk.log = log;

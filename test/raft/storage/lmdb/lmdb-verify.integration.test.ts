@@ -19,7 +19,11 @@ const SLOT_BYTES = 8;
 /** Returns a log file with branch, overflow and free pages. */
 async function usedFile(): Promise<Buffer> {
   const dir = temporaryFolder();
-  const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
+  const log = await openLog(dir, {
+    keepsFormat: true,
+    bootstrap: MEMBERS,
+    compactFileBytes: Number.POSITIVE_INFINITY,
+  });
   for (let first = 2; first < 82; first += 8) {
     const large = first % 3 === 0 ? 9_000 : 300;
     await log.append(

@@ -10,10 +10,7 @@ import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
 import { PAGE_HEADER_BYTES } from "../../../../src/raft/storage/lmdb/lmdb-page.js";
 import { type KeySpan, readTree } from "../../../../src/raft/storage/lmdb/lmdb-tree.js";
 import { verifyLmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-verify.js";
-import {
-  ENTRY_HEADER_BYTES,
-  HARD_STATE_BYTES,
-} from "../../../../src/raft/storage/log/records/record-codec.js";
+import { ENTRY_HEADER_BYTES, HARD_STATE_BYTES } from "../../../../src/raft/storage/log/records/run-codec.js";
 import { LogInspector } from "../../../../src/raft/storage/tools/inspect-log.js";
 import { propertyRuns } from "../../../support/property.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

@@ -23,12 +23,14 @@ const WRITERS: Readonly<Record<string, (dir: string) => Promise<Write>>> = {
       return log.append(writeOf(entriesOf(index, index, 1)));
     };
   },
-  async "a durable machine"(dir) {
-    const store = await LmdbRecordStore.open(dir);
-    onTestFinished(() => store.close());
-    return () => store.write([["key", "value"]], store.appliedIndex + 1n);
-  },
+  "a durable machine": openMachine,
 };
+
+async function openMachine(dir: string): Promise<Write> {
+  const store = await LmdbRecordStore.open(dir);
+  onTestFinished(() => store.close());
+  return () => store.write([["key", "value"]], store.appliedIndex + 1n);
+}
 
 function fakeTime(): void {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
@@ -100,16 +102,16 @@ describe.each(Object.entries(WRITERS))("%s", (_, openIn) => {
     await release();
     expect(await outcome).toBeUndefined();
   });
+});
 
-  test("on macOS, is flushed once more before a write is acknowledged", async () => {
-    const write = await openIn(temporaryFolder());
-    const sync = vi.spyOn(await fileHandles(), "sync").mockRejectedValue(new Error("EIO: the flush failed"));
-    onTestFinished(() => sync.mockRestore());
-    await expect(onPlatform("linux", write)).resolves.toBeUndefined();
-    await expect(onPlatform("darwin", write)).rejects.toMatchObject({
-      code: "writeFailed",
-      message: expect.stringContaining("the flush failed"),
-    });
+test("on macOS, a durable machine is flushed once more before a write is acknowledged", async () => {
+  const write = await openMachine(temporaryFolder());
+  const sync = vi.spyOn(await fileHandles(), "sync").mockRejectedValue(new Error("EIO: the flush failed"));
+  onTestFinished(() => sync.mockRestore());
+  await expect(onPlatform("linux", write)).resolves.toBeUndefined();
+  await expect(onPlatform("darwin", write)).rejects.toMatchObject({
+    code: "writeFailed",
+    message: expect.stringContaining("the flush failed"),
   });
 });
 

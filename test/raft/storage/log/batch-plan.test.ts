@@ -95,8 +95,8 @@ test.each<[string, LogChange, readonly string[]]>([
 
 test("a snapshot far ahead marks only existing entries for deletion", () => {
   const garbage = new Garbage();
-  const { removals } = planBatch({ groupId: 0n, ...STORED, garbage }, [install(1_000n, 2n)], 3);
-  expect([removals, garbage.size]).toEqual([[11n, 12n, 13n], 7]);
+  const planned = planBatch({ groupId: 0n, ...STORED, garbage }, [install(1_000n, 2n)], 3);
+  expect([planned.garbage, garbage.size]).toEqual([{ from: 11n, to: 13n }, 7]);
 });
 
 test("a tombstone is written exactly when the batch contains a removal", () => {

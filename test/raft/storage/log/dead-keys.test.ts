@@ -12,20 +12,21 @@ describe("dead keys", () => {
     const disk = new Disk({ garbage, first: 5001n });
     const collected = disk.writer.garbageCollected();
     await disk.settle();
-    expect(disk.commits[0]?.removals).toHaveLength(2000);
+    expect(disk.commits[0]?.garbage).toEqual({ from: 1n, to: 2000n });
     const written = disk.log.enqueue({ entries: entriesOf(5001, 5001, 1) });
     disk.finish();
     await disk.settle();
-    expect(disk.commits[1]?.removals).toHaveLength(256);
+    expect(disk.commits[1]?.garbage).toEqual({ from: 2001n, to: 2256n });
     for (let batch = 0; batch < 3; batch += 1) {
       disk.finish();
       await disk.settle();
     }
     await written;
     await collected;
-    expect(disk.commits.flatMap((commit) => commit.removals.map(Number)).sort((a, b) => a - b)).toEqual(
-      Array.from({ length: 5000 }, (_, at) => at + 1),
-    );
+    expect(disk.commits.slice(2).map((commit) => commit.garbage)).toEqual([
+      { from: 2257n, to: 4256n },
+      { from: 4257n, to: 5000n },
+    ]);
   });
 
   test("keys left by a crash are deleted automatically", async () => {
@@ -33,7 +34,7 @@ describe("dead keys", () => {
     garbage.add(1n, 10n);
     const disk = new Disk({ garbage, first: 11n });
     await disk.settle();
-    expect(disk.commits.map(({ removals }) => removals.length)).toEqual([10]);
+    expect(disk.commits.map((commit) => commit.garbage)).toEqual([{ from: 1n, to: 10n }]);
   });
 
   test("keys shared by groups are deleted in the same slices until the file closes", async () => {

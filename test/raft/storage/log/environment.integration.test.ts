@@ -2,14 +2,16 @@
 
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { LogDatabase } from "../../../../src/gen/records/raft_pb.js";
 import { entrySize } from "../../../../src/raft/core/messages.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
 import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { FIRST_ENTRY, groupEntryKey } from "../../../../src/raft/storage/log/records/group-keys.js";
+import { entryKey } from "../../../../src/raft/storage/log/records/keys.js";
 import { SharedLog } from "../../../../src/raft/storage/log/shared-log.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { recordOf } from "../stored-records.js";
-import { changeOf, entriesOf } from "../support.js";
+import { changeOf, createEnvironment, entriesOf } from "../support.js";
 
 const ENTRIES = entriesOf(1, 5, 1);
 const EXTENT = { boundary: { index: 0n, term: 0n }, last: 5n };
@@ -17,8 +19,8 @@ const [ENTRY_BYTES = 0] = ENTRIES.map(entrySize);
 const [RECORD_BYTES = 0] = ENTRIES.map((entry) => recordOf(entry).length);
 
 /** Groups 7 and 0 have entries 1 to 5. */
-async function filled(): Promise<LogEnvironment> {
-  const environment = LogEnvironment.open(join(temporaryFolder(), "raft.mdb"), new SharedLog());
+async function filled(hasRuns = false): Promise<LogEnvironment> {
+  const environment = await createEnvironment(new SharedLog(), hasRuns);
   onTestFinished(() => environment.close());
   await environment.write([7n, 0n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT })));
   return environment;
@@ -28,8 +30,8 @@ describe.each([
   { groupId: 0n, prefix: "" },
   { groupId: 7n, prefix: "/group/7" },
 ])("entries of group $groupId", ({ groupId, prefix }) => {
-  test("a read returns as many as fit, and at least one", async () => {
-    const environment = await filled();
+  test.each([false, true])("a read returns as many as fit, and at least one (runs: %s)", async (hasRuns) => {
+    const environment = await filled(hasRuns);
     const read = (maxBytes: number) => environment.readEntries(groupId, 2n, 5n, maxBytes);
     expect(read(Infinity)).toEqual(ENTRIES.slice(1, 4));
     const counts = [0, 2 * ENTRY_BYTES - 1, 2 * ENTRY_BYTES].map((maxBytes) => read(maxBytes).length);
@@ -39,8 +41,11 @@ describe.each([
   test("a read error names the missing or damaged entry", async () => {
     const environment = await filled();
     const value = Buffer.alloc(RECORD_BYTES);
-    if (groupId === 0n) await environment.writeRecords({ first: 3n, records: [value] });
-    else await environment.writeItems([{ key: groupEntryKey(3, groupId, 3n), value }]);
+    const place =
+      groupId === 0n
+        ? { database: LogDatabase.ENTRIES, key: entryKey(3n) }
+        : { database: LogDatabase.GROUPS, key: groupEntryKey(3, groupId, 3n) };
+    await environment.writeItems([{ ...place, value }]);
     const fault = (code: string, index: number) =>
       expect.objectContaining({ code, file: environment.file, key: `${prefix}/raft/entry/${index}` });
     expect(() => environment.readEntries(groupId, 1n, 6n, Infinity)).toThrow(fault("checksum", 3));
@@ -48,16 +53,12 @@ describe.each([
   });
 });
 
-test("reading records for a copy stops at the byte limit or the first gap", async () => {
+test("reading records for a copy stops at the byte limit", async () => {
   const environment = await filled();
-  const read = (to: bigint, maxBytes: number) => environment.readRecords(2n, to, maxBytes).records.length;
   const readShared = (limit: number, maxBytes: number) =>
     environment.groupStore?.readItems(FIRST_ENTRY, limit, maxBytes).length;
   const limits = [1, 2 * RECORD_BYTES, 2 * RECORD_BYTES + 1, Infinity];
-  expect(limits.map((maxBytes) => read(5n, maxBytes))).toEqual([1, 2, 3, 4]);
   expect(limits.map((maxBytes) => readShared(4, maxBytes))).toEqual([1, 2, 3, 4]);
-  await environment.write([changeOf({ removals: [4n] })]);
-  expect(read(5n, Infinity)).toBe(2);
 });
 
 test("a batch needs a transaction only if it changes something", async () => {
@@ -90,20 +91,20 @@ test("other groups' dead entries are deleted in slices, even by an empty batch",
 });
 
 test("nothing is written when part of a batch cannot be encoded", async () => {
-  const environment = LogEnvironment.open(join(temporaryFolder(), "raft.mdb"));
+  const environment = await LogEnvironment.create(join(temporaryFolder(), "raft.mdb"), true);
   onTestFinished(() => environment.close());
   const changes = [0n, 7n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT }));
   expect(() => environment.write(changes)).toThrow("not prepared for other groups");
   await environment.write([changeOf({ entries: entriesOf(9, 9, 1) })]);
-  expect(environment.readRecords(1n, 5n, Infinity).records).toEqual([]);
+  expect(() => environment.readEntries(0n, 1n, 2n, Infinity)).toThrow("is missing");
 });
 
 test("stats() returns the last known size when lmdb throws", async () => {
   const environment = await filled();
-  const { groupStore } = environment;
-  if (groupStore === undefined) throw new Error("expected at least one group");
   const before = environment.stats();
-  vi.spyOn(groupStore, "getStats").mockImplementation(() => {
+  await environment.write([changeOf({ entries: entriesOf(6, 6, 1, 100_000) })]);
+  const root: { getStats(): object } = Reflect.get(environment, "root");
+  vi.spyOn(root, "getStats").mockImplementationOnce(() => {
     throw new Error("MDB_PANIC");
   });
   expect(environment.stats()).toEqual(before);

@@ -8,7 +8,6 @@ import { MembershipRecordSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState, newHardState, newSnapshot } from "../../../../src/raft/core/messages.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
-import { FORMAT_VERSION } from "../../../../src/raft/storage/log/records/keys.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { LogInspector } from "../../../../src/raft/storage/tools/inspect-log.js";
 import { gate } from "../../../support/gate.js";
@@ -113,7 +112,7 @@ test("removing an unknown group writes nothing and leaves its ID free", async ()
   await logs.removeGroup(9n);
   expect([logs.stats().batches, logs.isRemoved(9n)]).toEqual([batches, false]);
   const inspector = await LogInspector.open(dir);
-  expect(inspector.records.formatVersion).toBe(BigInt(FORMAT_VERSION));
+  expect(inspector.records.formatVersion).toBe(3n);
   await inspector.close();
   await (await openGroup(logs, 9n)).append(writeOf(entriesOf(2, 5, 1)));
   await logs.close();

@@ -25,7 +25,7 @@ const QUIET_TURNS = 5;
 const TIMEOUT_MS = 10_000;
 
 /** The asynchronous lmdb operations. */
-const OPERATIONS = ["write", "writeRecords", "writeItems", "prepareForGroups", "close"] as const;
+const OPERATIONS = ["write", "fill", "writeFormat", "writeItems", "prepareForGroups", "close"] as const;
 
 /** A clock whose timers fire in order, one per call of `pass`. */
 class TestClock implements Pick<Clock, "nowMs" | "after" | "soon"> {

@@ -10,13 +10,13 @@ import { maxOf, minOf } from "../../../../src/raft/core/types.js";
 import { type LogChange, planBatch, type StoredLog } from "../../../../src/raft/storage/log/batch-plan.js";
 import { type CachingLog, EntryCache } from "../../../../src/raft/storage/log/entry-cache.js";
 import { Garbage } from "../../../../src/raft/storage/log/garbage.js";
+import type { GroupChange } from "../../../../src/raft/storage/log/group-change.js";
 import { LogView } from "../../../../src/raft/storage/log/log-view.js";
-import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/record-codec.js";
 import type { LogExtent } from "../../../../src/raft/storage/log/records/record-values.js";
+import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/run-codec.js";
 import { TermRuns } from "../../../../src/raft/storage/log/term-runs.js";
 import { collectGarbage, kept } from "../../../support/garbage.js";
 import { propertyRuns } from "../../../support/property.js";
-import { entriesOf } from "../support.js";
 
 type Step =
   | { readonly kind: "append"; readonly back: number; readonly count: number; readonly newTerm: boolean }
@@ -165,8 +165,7 @@ class Harness {
       this.#form(4);
       this.#finish();
       if (this.#queue.length === 0 && this.#inFlight === undefined && !this.#garbage.isEmpty) {
-        const change = planBatch(this.#log, [], 100);
-        for (const index of change.removals) this.#disk.delete(index);
+        this.#delete(planBatch(this.#log, [], 100));
       }
     }
     expect([...this.#disk.keys()].sort((a, b) => Number(a - b))).toEqual(
@@ -245,12 +244,19 @@ class Harness {
     this.#inFlight = {
       changes: batch.length,
       apply: () => {
-        for (const index of change.removals) this.#disk.delete(index);
+        this.#delete(change);
         for (const entry of change.entries) this.#disk.set(entry.index, entry);
         this.#extent = change.extent;
         this.#compareDisk(newest.after);
       },
     };
+  }
+
+  #delete({ replacedFrom, garbage }: GroupChange): void {
+    for (const index of this.#disk.keys()) {
+      const isGarbage = garbage !== undefined && index >= garbage.from && index <= garbage.to;
+      if (isGarbage || (replacedFrom !== undefined && index >= replacedFrom)) this.#disk.delete(index);
+    }
   }
 
   #finish(): void {
@@ -360,59 +366,26 @@ test("a log's memory use does not grow with the entries that pass through it", (
 });
 
 describe("dead keys", () => {
-  test("keys that are in use again are not deleted", () => {
-    const dead = Array.from({ length: 10 }, (_, at) => BigInt(at + 1));
-    for (const first of dead) {
-      for (const last of dead) {
-        const garbage = new Garbage();
-        garbage.add(1n, 10n);
-        const left = dead.filter((index) => index < first || index > last);
-        expect(garbage.take(100, first, last), `${first} to ${last}`).toEqual(left);
-        expect(garbage.isEmpty).toBe(true);
-      }
-    }
-  });
-
-  test("a long replaced suffix is deleted gradually, except for rewritten entries", () => {
-    const last = 12_000;
-    const disk = new Set(Array.from({ length: last }, (_, at) => BigInt(at + 1)));
-    const extent = { boundary: { index: 0n, term: 0n }, last: BigInt(last) };
-    const garbage = new Garbage();
-    let log: StoredLog = { groupId: 0n, extent, hardState: newHardState(0n, 0n, 0n), garbage };
-    const write = (changes: readonly LogChange[]): void => {
-      const change = planBatch(log, changes, 500);
-      expect(change.removals.length).toBeLessThanOrEqual(10_500);
-      for (const index of change.removals) disk.delete(index);
-      for (const { index } of change.entries) disk.add(index);
-      log = { ...log, extent: change.extent };
-    };
-    write([{ entries: entriesOf(2, 2, 2) }]);
-    expect(garbage.size).toBe(last - 2 - 10_500);
-    write([{ entries: entriesOf(3, last - 500, 2) }]);
-    while (!garbage.isEmpty) write([]);
-    expect(disk).toEqual(new Set(Array.from({ length: last - 500 }, (_, at) => BigInt(at + 1))));
-  });
-
   test("only the new file's keys remain after the file is replaced", () => {
     const garbage = new Garbage();
     garbage.add(1n, 5n);
-    garbage.replace([{ from: 4n, to: 3n }]);
+    garbage.replace({ from: 4n, to: 3n });
     expect([garbage.isEmpty, garbage.size]).toEqual([true, 0]);
-    garbage.replace([
-      { from: 2n, to: 3n },
-      { from: 5n, to: 5n },
-    ]);
-    expect(garbage.take(100, 100n, 200n)).toEqual([2n, 3n, 5n]);
+    garbage.replace({ from: 2n, to: 3n });
+    expect(garbage.take(100)).toEqual({ from: 2n, to: 3n });
   });
 
-  test("take() returns at most the requested number", () => {
+  test("take() returns at most the requested number, and skips no entry", () => {
     const garbage = new Garbage();
     garbage.add(1n, 5n);
     garbage.add(8n, 9n);
-    expect(garbage.take(3, 100n, 200n)).toEqual([1n, 2n, 3n]);
+    expect(garbage.take(3)).toEqual({ from: 1n, to: 3n });
     expect(garbage.size).toBe(4);
-    expect(garbage.take(3, 100n, 200n)).toEqual([4n, 5n, 8n]);
-    expect(garbage.take(3, 100n, 200n)).toEqual([9n]);
-    expect(garbage.take(3, 100n, 200n)).toEqual([]);
+    expect([0, 3, 3, 3].map((limit) => garbage.take(limit))).toEqual([
+      undefined,
+      { from: 4n, to: 5n },
+      { from: 8n, to: 9n },
+      undefined,
+    ]);
   });
 });

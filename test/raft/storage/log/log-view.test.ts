@@ -5,7 +5,7 @@ import { InvariantViolation } from "../../../../src/raft/core/errors.js";
 import { requireAppendable } from "../../../../src/raft/core/log/write-rules.js";
 import { EntryCache } from "../../../../src/raft/storage/log/entry-cache.js";
 import { LogView } from "../../../../src/raft/storage/log/log-view.js";
-import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/record-codec.js";
+import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/run-codec.js";
 import { TermRuns } from "../../../../src/raft/storage/log/term-runs.js";
 import { collectionsDuring, PACES_COLLECTIONS } from "../../../support/collections.js";
 import { entriesAt, errorCodeOf } from "../../../support/entries.js";

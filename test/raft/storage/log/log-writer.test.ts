@@ -10,7 +10,7 @@ import { Garbage } from "../../../../src/raft/storage/log/garbage.js";
 import type { GroupChange } from "../../../../src/raft/storage/log/group-change.js";
 import { GroupWriter } from "../../../../src/raft/storage/log/group-writer.js";
 import { RECORD_KEYS } from "../../../../src/raft/storage/log/records/keys.js";
-import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/record-codec.js";
+import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/run-codec.js";
 import { StorageFault } from "../../../../src/raft/storage/storage-fault.js";
 import { failureOf } from "../../../support/failure.js";
 import { propertyRuns } from "../../../support/property.js";
@@ -158,8 +158,8 @@ test("entries reported as durable are on disk, and the last hard state survives"
     const [appended, stored] = [new Map<number, bigint>(), new Map<number, bigint>()];
     let [boundary, last, term, commit] = [0, 0, 1, 0n];
     const finish = async () => {
-      const { entries = [], removals = [] } = disk.commits.at(-1) ?? {};
-      for (const index of removals) stored.delete(Number(index));
+      const { entries = [], replacedFrom = Infinity } = disk.commits.at(-1) ?? {};
+      for (const index of stored.keys()) if (index >= replacedFrom) stored.delete(index);
       for (const entry of entries) stored.set(Number(entry.index), entry.term);
       const reports = disk.durable.length;
       disk.finish();

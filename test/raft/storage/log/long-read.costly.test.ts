@@ -1,4 +1,4 @@
-// Long runs of entries are read directly from the file, bypassing lmdb's memory map. The entries must be the same, and the
+// Many entries are read directly from the file, bypassing lmdb's memory map. The entries must be the same, and the
 // process must not grow with the log that it reads. Uses real LMDB files.
 
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
@@ -9,16 +9,13 @@ import { entrySize } from "../../../../src/raft/core/messages.js";
 import type { DurableLog } from "../../../../src/raft/runtime/ports/log.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
 import type { LmdbStorage } from "../../../../src/raft/storage/lmdb-storage.js";
-import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
-import { firstGroupRun, readLongRun, sharedRun } from "../../../../src/raft/storage/log/long-read.js";
-import { groupEntryKey } from "../../../../src/raft/storage/log/records/group-keys.js";
+import { readManyEntries } from "../../../../src/raft/storage/log/long-read.js";
 import { SharedLog } from "../../../../src/raft/storage/log/shared-log.js";
 import { places } from "../../../support/entries.js";
 import { mappedBytes } from "../../../support/mapped-memory.js";
 import { openFiles } from "../../../support/open-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import {
-  changeOf,
   contents,
   entriesOf,
   MEMBERS,
@@ -33,6 +30,15 @@ const READ_CONTEXT = { canAsync: false, purpose: "other" } as const;
 
 function read(log: DurableLog, low: bigint, high: bigint, maxBytes: number): readonly Entry[] {
   return log.storage.entries(low, high, maxBytes, READ_CONTEXT);
+}
+
+function readDirectly(file: string, low: number, high: number, maxBytes = Infinity): Entry[] {
+  return readManyEntries(
+    file,
+    new SharedLog(),
+    { groupId: 0n, low: BigInt(low), high: BigInt(high) },
+    maxBytes,
+  );
 }
 
 /** Writes entries 2 to 1,001 in two terms. Every hundredth needs overflow pages. */
@@ -51,8 +57,8 @@ test("returns the same entries as lmdb for any range and limit", async () => {
   const dir = temporaryFolder();
   const log = await filled(dir);
   const run = (low: number, high: number, maxBytes = Infinity) =>
-    readLongRun(join(dir, "raft.mdb"), firstGroupRun(BigInt(low), BigInt(high)), BigInt(low), maxBytes);
-  // Short runs are read through lmdb.
+    readDirectly(join(dir, "raft.mdb"), low, high, maxBytes);
+  // Few entries are read through lmdb.
   const all: Entry[] = [];
   for (let low = 2n; low < 1_002n; low += 100n) all.push(...read(log, low, low + 100n, Infinity));
   expect(all.map(({ index }) => index)).toEqual(Array.from({ length: 1_000 }, (_, at) => BigInt(at + 2)));
@@ -61,8 +67,10 @@ test("returns the same entries as lmdb for any range and limit", async () => {
   // The first entry's 9,000 bytes exceed the limit, but one entry is always returned.
   expect(run(2, 1_000, 100)).toEqual(all.slice(0, 1));
   expect(run(3, 1_000, 100)).toEqual(all.slice(1, 4));
-  expect(run(900, 4_000)).toEqual(all.slice(898));
-  expect(readLongRun(join(dir, "nowhere.mdb"), firstGroupRun(2n, 1_000n), 2n, Infinity)).toEqual([]);
+  const bytes = all.slice(1, 3).reduce((sum, entry) => sum + entrySize(entry), 0);
+  expect([run(3, 1_000, bytes - 1), run(3, 1_000, bytes)].map(places)).toEqual([["3/1"], ["3/1", "4/1"]]);
+  expect(run(900, 4_000)).toEqual([]);
+  expect(readDirectly(join(dir, "nowhere.mdb"), 2, 1_000)).toEqual([]);
 });
 
 test("never returns replaced entries, even while writes are in flight", async () => {
@@ -97,41 +105,25 @@ describe("a file that differs from the log", () => {
     await log.append(writeOf(entriesOf(300, 300, 2)));
     expect(contents(log)).toEqual([...numbered(2, 299, 1), "300/2"]);
   });
-
-  test("a run ends before a gap, and before what exceeds its limit by a byte", async () => {
-    const file = join(temporaryFolder(), "raft.mdb");
-    const entries = entriesOf(2, 9, 1);
-    const environment = LogEnvironment.open(file);
-    await environment.write([changeOf({ entries, removals: [6n] })]);
-    await environment.close();
-    const run = (low: bigint, maxBytes: number) =>
-      places(readLongRun(file, firstGroupRun(low, 10n), low, maxBytes));
-    expect([run(2n, Infinity), run(6n, Infinity)]).toEqual([numbered(2, 5, 1), []]);
-    const bytes = entries.slice(0, 2).reduce((sum, entry) => sum + entrySize(entry), 0);
-    expect([run(2n, bytes - 1), run(2n, bytes)]).toEqual([["2/1"], ["2/1", "3/1"]]);
-  });
 });
 
-test("a group's run skips interleaved entries, and is not used if there are too many", () => {
-  const shared = new SharedLog();
-  const write = (groupId: bigint, first: number, last: number): Buffer => {
-    const extent = { boundary: { index: 0n, term: 0n }, last: BigInt(last) };
-    const sequence = shared.write(shared.groupOf(groupId), { entries: entriesOf(first, last, 1), extent });
-    return groupEntryKey(sequence, groupId, BigInt(first));
-  };
-  const keys = [
-    write(1n, 1, 1),
-    write(1n, 2, 2),
-    write(2n, 2, 7),
-    write(1n, 2, 2),
-    write(2n, 8, 11),
-    write(1n, 3, 3),
-  ];
-  const run = sharedRun(shared, 1n, 1n, 3n);
-  expect(run?.span).toEqual({ from: keys[0], to: keys[3] });
-  expect(keys.slice(0, 4).map((key) => run?.indexOf(key))).toEqual([1n, undefined, undefined, 2n]);
-  expect(sharedRun(shared, 1n, 1n, 4n)).toBeUndefined();
-});
+test.each([
+  { between: 700, opens: 1 },
+  { between: 1_000, opens: 0 },
+])(
+  "a group's entries are read directly unless they are far apart: $between between",
+  async ({ between, opens }) => {
+    const logs = await openGroups(temporaryFolder(), { cacheBytes: 0 });
+    const [log, beside] = [await openGroup(logs, 1n), await openGroup(logs, 2n)];
+    await log.append(writeOf(entriesOf(2, 150, 1)));
+    await beside.append(writeOf(entriesOf(2, 1 + between, 1)));
+    await log.append(writeOf(entriesOf(151, 300, 1)));
+    const opened = vi.spyOn(LmdbFile, "open");
+    onTestFinished(() => opened.mockRestore());
+    expect(contents(log)).toEqual(numbered(2, 300, 1));
+    expect(opened).toHaveBeenCalledTimes(opens);
+  },
+);
 
 test("a shared group's read omits replaced and compacted entries", async () => {
   const logs = await openGroups(temporaryFolder(), { cacheBytes: 0 });
@@ -161,7 +153,7 @@ test.skipIf(process.platform !== "linux")("leaks no file descriptor", async () =
   expect(openFiles(dir)).toEqual(before);
 });
 
-test("a run ends before a damaged entry, and reading that entry throws", async () => {
+test("a read of a damaged run throws, and names its entries", async () => {
   const dir = temporaryFolder();
   const log = await filled(dir);
   const file = join(dir, "raft.mdb");
@@ -170,9 +162,8 @@ test("a run ends before a damaged entry, and reading that entry throws", async (
   const text = Buffer.from("600/2 600/2 600/2");
   for (let at = bytes.indexOf(text); at !== -1; at = bytes.indexOf(text, at + 1)) bytes.write("X", at);
   writeFileSync(file, bytes);
-  const run = read(log, 2n, 1_002n, Infinity);
-  expect(run.at(-1)?.index).toBe(599n);
-  expect(() => read(log, 600n, 1_002n, Infinity)).toThrow(/\/raft\/entry\/600/);
+  expect(read(log, 2n, 502n, Infinity).at(-1)?.index).toBe(501n);
+  expect(() => read(log, 2n, 1_002n, Infinity)).toThrow("/raft/entry/502 to 601");
 });
 
 test.skipIf(process.platform !== "linux").each([0n, 1n])(

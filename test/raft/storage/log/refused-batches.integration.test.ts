@@ -28,8 +28,8 @@ function refuseBatches(refuse: () => Promise<boolean>, isRefusing: () => boolean
     Reflect.set(root, "batch", watched);
     return environment;
   };
-  vi.spyOn(LogEnvironment, "open").mockImplementation((...args) => watch(open(...args)));
-  vi.spyOn(LogEnvironment, "create").mockImplementation((file) => create(file).then(watch));
+  vi.spyOn(LogEnvironment, "open").mockImplementation((...args) => open(...args).then(watch));
+  vi.spyOn(LogEnvironment, "create").mockImplementation((...args) => create(...args).then(watch));
   onTestFinished(() => void vi.restoreAllMocks());
 }
 
@@ -85,19 +85,18 @@ testUnlessWindows(
     const isCopied = new Promise<void>((resolve) => {
       copy = resolve;
     });
-    const { writeRecords } = LogEnvironment.prototype;
+    const { fill } = LogEnvironment.prototype;
     vi.spyOn(LogEnvironment.prototype, "write").mockImplementationOnce(() => {
       begin();
       return isRefused;
     });
     let copied = 0;
-    vi.spyOn(LogEnvironment.prototype, "writeRecords").mockImplementation(async function (
+    vi.spyOn(LogEnvironment.prototype, "fill").mockImplementation(async function (
       this: LogEnvironment,
-      entries,
-      records,
+      change,
     ) {
-      await writeRecords.call(this, entries, records);
-      copied += entries.records.length;
+      await fill.call(this, change);
+      copied += change.entries.length;
       if (copied === 298) copy();
     });
     onTestFinished(() => void vi.restoreAllMocks());

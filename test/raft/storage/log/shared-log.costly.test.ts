@@ -8,6 +8,7 @@ import {
   type GroupEntryKey,
   groupEntryKey,
   readGroupKey,
+  sequenceIn,
 } from "../../../../src/raft/storage/log/records/group-keys.js";
 import { SharedLog } from "../../../../src/raft/storage/log/shared-log.js";
 import { propertyRuns } from "../../../support/property.js";
@@ -16,6 +17,7 @@ import { entriesOf } from "../support.js";
 const GROUPS = 4;
 /** Large enough that a few dead entries justify a walk. */
 const ENTRY_BYTES = 100_000;
+const MAX_RUN = 4;
 const MAX_WALKS = 1_000;
 
 const CHANGES = ["append", "append", "append", "replace", "compact", "reset"] as const;
@@ -33,7 +35,7 @@ const step: fc.Arbitrary<Step> = fc.record({
   size: fc.integer({ min: 0, max: 12 }),
 });
 
-/** A group's boundary and the keys of its entries. */
+/** A group's boundary, and the key of the run of each of its entries. */
 interface Model {
   boundary: number;
   keys: string[];
@@ -82,14 +84,17 @@ class Harness {
   /** Rebuilds the state from the database, as a new process does. */
   #restart(): void {
     this.#log = new SharedLog();
-    for (const { sequence } of this.#stored()) this.#log.found(sequence, ENTRY_BYTES);
+    for (const run of this.#stored()) this.#log.found(run, run.count * ENTRY_BYTES);
     for (const [group, model] of this.#groups) {
       if (model.isDamaged) {
-        model.keys = this.#stored(group).map(nameOf);
+        model.keys = this.#stored(group).flatMap((run) => new Array<string>(run.count).fill(nameOf(run)));
         this.#log.keep(BigInt(group), model.keys.length);
       } else {
         const positions = new EntryPositions();
-        for (const { index, sequence } of model.keys.map(entryOf)) positions.append(index, sequence);
+        for (const [at, run] of model.keys.map(entryOf).entries()) {
+          const index = BigInt(model.boundary + at + 1);
+          positions.append(index, sequenceIn(run, index));
+        }
         this.#log.adopt(BigInt(group), positions, model.sequence);
       }
     }
@@ -111,9 +116,13 @@ class Harness {
     this.#log.grew(appends * ENTRY_BYTES);
     // An entry with a lower sequence number than a group's state record would not count as written after it.
     for (const other of this.#groups.values()) expect(sequence).toBeGreaterThanOrEqual(other.sequence);
-    for (const [at, { index }] of entries.entries()) {
-      const key = groupEntryKey(sequence + at, BigInt(group), index).toString("latin1");
-      model.keys.push(key);
+    for (let at = 0; at < appends; at += MAX_RUN) {
+      const count = Math.min(MAX_RUN, appends - at);
+      const last = at + count - 1;
+      const key = groupEntryKey(sequence + last, BigInt(group), BigInt(first + last), count).toString(
+        "latin1",
+      );
+      model.keys.push(...new Array<string>(count).fill(key));
       this.#database.add(key);
     }
   }
@@ -136,15 +145,14 @@ class Harness {
     }
     expect(this.#log.isCollecting).toBe(false);
     const liveKeys = [...this.#groups.values()].flatMap(({ keys }) => keys);
-    expect([...this.#database].sort()).toEqual(liveKeys.sort());
+    expect([...this.#database].sort()).toEqual([...new Set(liveKeys)].sort());
     expect(this.#log.dead).toBe(0);
-    expect(this.#log.size).toBe(liveKeys.length);
+    expect(this.#log.stored).toBe(this.#stored().reduce((sum, { count }) => sum + count, 0));
     for (const [group, { boundary, keys, isDamaged }] of this.#groups) {
       if (isDamaged) continue;
       for (const [at, key] of keys.entries()) {
         const index = BigInt(boundary + at + 1);
-        const sequence = this.#log.positionOf(BigInt(group), index);
-        expect(groupEntryKey(sequence ?? 0, BigInt(group), index).toString("latin1")).toBe(key);
+        expect(this.#log.positionsOf(BigInt(group))?.at(index)).toBe(sequenceIn(entryOf(key), index));
       }
     }
   }
@@ -156,8 +164,8 @@ function entryOf(key: string): GroupEntryKey {
   return entry;
 }
 
-function nameOf({ sequence, groupId, index }: GroupEntryKey): string {
-  return groupEntryKey(sequence, groupId, index).toString("latin1");
+function nameOf({ sequence, groupId, index, count }: GroupEntryKey): string {
+  return groupEntryKey(sequence, groupId, index, count).toString("latin1");
 }
 
 test("deletes all dead keys and no live ones", async () => {
@@ -187,6 +195,18 @@ test.each([
   expect([log.dead, log.isCollecting]).toEqual([given.dead, given.isWorthwhile]);
 });
 
+test("dead entries that share their runs with live ones cause one walk only", () => {
+  const log = new SharedLog();
+  const group = log.groupOf(1n);
+  const extent = (dead: bigint) => ({ boundary: { index: dead, term: 1n }, last: 100n });
+  log.write(group, { entries: entriesOf(1, 100, 1), extent: extent(0n) });
+  log.grew(100 * ENTRY_BYTES);
+  log.write(group, { entries: [], extent: extent(99n) });
+  expect(log.isCollecting).toBe(true);
+  expect(log.collect(10, () => [groupEntryKey(100, 1n, 100n, 100)])).toEqual([]);
+  expect([log.isCollecting, log.dead]).toEqual([false, 0]);
+});
+
 describe("a walk", () => {
   /** Builds the state after a start: `alive` entries of group 1, followed by `dead` entries of a removed group. */
   const found = (alive: number, dead: number, entryBytes = ENTRY_BYTES) => {
@@ -195,7 +215,7 @@ describe("a walk", () => {
     let keys = Array.from({ length: alive + dead }, (_, at) =>
       groupEntryKey(at + 1, at < alive ? 1n : 2n, BigInt(at + 1)),
     );
-    for (const at of keys.keys()) log.found(at + 1, entryBytes);
+    for (const key of keys) log.found(entryOf(key.toString("latin1")), entryBytes);
     positions.append(1n, 1, alive);
     log.adopt(1n, positions, 0);
     /** Returns the sequence numbers of the deleted keys. */
@@ -261,9 +281,17 @@ describe("a walk", () => {
 test("entry keys round-trip and sort in write order, even beyond 2^32", () => {
   const sequences = [1, 255, 256, 2 ** 32 - 1, 2 ** 32, 2 ** 32 + 1, 2 ** 40, Number.MAX_SAFE_INTEGER];
   const written = sequences.map((sequence, at): GroupEntryKey => {
-    return { kind: "entry", sequence, groupId: BigInt(GROUPS - at) + 10n, index: BigInt(100 - at) };
+    return {
+      kind: "entry",
+      sequence,
+      groupId: BigInt(GROUPS - at) + 10n,
+      index: BigInt(100 - at),
+      count: 1 + at,
+    };
   });
-  const keys = written.map(({ sequence, groupId, index }) => groupEntryKey(sequence, groupId, index));
+  const keys = written.map(({ sequence, groupId, index, count }) =>
+    groupEntryKey(sequence, groupId, index, count),
+  );
   expect(keys.toSorted(Buffer.compare)).toEqual(keys);
   expect(keys.map((key) => readGroupKey(key))).toEqual(written);
 });

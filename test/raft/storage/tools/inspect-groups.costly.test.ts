@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { loadLogFile } from "../../../../src/raft/storage/log/loading/load-log.js";
 import { readGroupKey } from "../../../../src/raft/storage/log/records/group-keys.js";
-import { entryKeyIndex } from "../../../../src/raft/storage/log/records/keys.js";
+import { readEntryKey } from "../../../../src/raft/storage/log/records/keys.js";
 import { StorageFault } from "../../../../src/raft/storage/storage-fault.js";
 import { LogInspector } from "../../../../src/raft/storage/tools/inspect-log.js";
 import type { EntryStanding } from "../../../../src/raft/storage/tools/log-items.js";
@@ -29,6 +29,8 @@ const LESS_CERTAIN: Readonly<Record<EntryStanding, readonly EntryStanding[]>> = 
   leftover: ["unknown"],
   unknown: [],
 };
+
+const LONGEST_RUN = 4;
 
 interface Shown {
   /** Keyed by index and term. */
@@ -92,7 +94,7 @@ function* damagesTo(path: string): Generator<Damage> {
     const owner = found?.groupId ?? 0n;
     const what = JSON.stringify(name);
     if (value.length > 0) yield { what, bytes: damaged(intact, value), owner };
-    if (found?.kind === "entry" || entryKeyIndex(key) !== undefined)
+    if (found?.kind === "entry" || readEntryKey(key) !== undefined)
       yield { what: `the index in ${what}`, bytes: damaged(intact, key), owner };
     if (found !== undefined) yield { what: `the kind of ${what}`, bytes: withoutKind(intact, key) };
     if (found?.kind === "entry") {
@@ -162,7 +164,7 @@ test("damage never makes an entry appear more certain than it is", async () => {
       if (owner !== undefined && owner !== group) expect(entries, place).toEqual(known);
       if (owner === group) {
         expect(problems, place).not.toEqual([]);
-        expect(entries.size, place).toBeGreaterThanOrEqual(known.size - 1);
+        expect(entries.size, place).toBeGreaterThanOrEqual(known.size - LONGEST_RUN);
       }
       for (const [entry, standing] of entries) {
         const is = known.get(entry) ?? "unknown";

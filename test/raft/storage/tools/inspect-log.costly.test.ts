@@ -8,13 +8,15 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { EntryType } from "../../../../src/gen/eraftpb_pb.js";
+import { LogDatabase } from "../../../../src/gen/records/raft_pb.js";
 import { newNormalEntry } from "../../../../src/raft/core/messages.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
 import { BRANCH_FLAG, nodeOffset } from "../../../../src/raft/storage/lmdb/lmdb-page.js";
 import type { LmdbStorage } from "../../../../src/raft/storage/lmdb-storage.js";
 import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
-import { RECORD_KEYS } from "../../../../src/raft/storage/log/records/keys.js";
-import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/record-codec.js";
+import { loadLogFile } from "../../../../src/raft/storage/log/loading/load-log.js";
+import { entryKey, RECORD_KEYS } from "../../../../src/raft/storage/log/records/keys.js";
+import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/run-codec.js";
 import { StorageFault } from "../../../../src/raft/storage/storage-fault.js";
 import { findLogFile, LogInspector } from "../../../../src/raft/storage/tools/inspect-log.js";
 import type { LogItem } from "../../../../src/raft/storage/tools/log-items.js";
@@ -28,8 +30,8 @@ import { beforeFileOperations } from "../../../support/failing-files.js";
 import { openFiles } from "../../../support/open-files.js";
 import { propertyRuns } from "../../../support/property.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { recordOf } from "../stored-records.js";
 import {
-  changeOf,
   entriesOf,
   MEMBERS,
   numbered,
@@ -37,6 +39,7 @@ import {
   openGroups,
   openLog,
   usedFolder,
+  writeChanges,
   writeOf,
 } from "../support.js";
 
@@ -65,7 +68,8 @@ function shown(items: Iterable<LogItem>): string[] {
 }
 
 async function change(dir: string, write: (environment: LogEnvironment) => Promise<void>): Promise<void> {
-  const environment = LogEnvironment.open(join(dir, "raft.mdb"));
+  const file = join(dir, "raft.mdb");
+  const environment = await LogEnvironment.open(file, await loadLogFile(file));
   await write(environment);
   await environment.close();
 }
@@ -92,7 +96,7 @@ describe("an intact log", () => {
   });
 
   test("is reported with its sizes and terms, and no problems", async () => {
-    const report = await reportOf(await usedFolder());
+    const report = await reportOf(await usedFolder({ keepsFormat: true }));
     expect(report).toMatchObject({
       problemCount: 0,
       entries: 260,
@@ -312,8 +316,19 @@ test.each<[string, (log: LmdbStorage) => Promise<unknown>]>([
 });
 
 describe("a damaged log", () => {
-  test("shows the entries around a destroyed page", async () => {
+  test("names the entries of a run whose page is destroyed", async () => {
     const dir = await usedFolder();
+    const file = join(dir, "raft.mdb");
+    const bytes = readFileSync(file);
+    const page = Math.floor(bytes.lastIndexOf("282/1 ") / 4096);
+    writeFileSync(file, bytes.fill(0xff, page * 4096, (page + 1) * 4096));
+    const items = shown((await inspect(dir)).items({ from: 281n, to: 302n }));
+    expect(items).toEqual(["281/1", "damaged /raft/entry/282 to 301", "302/1"]);
+    expect((await reportOf(dir)).problems.at(-1)?.place).toBe("/raft/entry/282 to 301");
+  });
+
+  test("shows the entries around a destroyed page", async () => {
+    const dir = await usedFolder({ keepsFormat: true });
     const file = join(dir, "raft.mdb");
     const bytes = readFileSync(file);
     const page = Math.floor(bytes.lastIndexOf("300/1 ") / 4096);
@@ -328,7 +343,7 @@ describe("a damaged log", () => {
   });
 
   test("does not make the reader loop when its pages form a cycle", async () => {
-    const dir = await usedFolder();
+    const dir = await usedFolder({ keepsFormat: true });
     const file = join(dir, "raft.mdb");
     const bytes = readFileSync(file);
     let branches = 0;
@@ -395,8 +410,14 @@ test("a report lists the newest terms and the first problems, and counts all pro
   expect(problems).toEqual([
     { place: RECORD_KEYS.confState, problem: expect.stringContaining("the log ends at 2101") },
   ]);
-  const removals = entries.flatMap(({ index }) => (index % 2n === 0n ? [index] : []));
-  await change(dir, async (environment) => void (await environment.write([changeOf({ removals })])));
+  await writeChanges(join(dir, "raft.mdb"), { garbage: { from: 2n, to: 2_101n } });
+  const odd = entries.filter(({ index }) => index % 2n === 1n);
+  const puts = odd.map((entry) => ({
+    database: LogDatabase.ENTRIES,
+    key: entryKey(entry.index),
+    value: recordOf(entry),
+  }));
+  await change(dir, (environment) => environment.writeItems(puts));
   const damaged = await reportOf(dir);
   expect([damaged.problemCount, damaged.problems.length]).toEqual([1_051, MAX_PROBLEMS]);
 });

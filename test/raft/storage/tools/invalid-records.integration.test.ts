@@ -45,7 +45,8 @@ let intact: Buffer | undefined;
  */
 async function writeIntactFile(): Promise<Buffer> {
   const dir = temporaryFolder();
-  const logs = await openGroups(dir);
+  // The edits address single entries.
+  const logs = await openGroups(dir, { keepsFormat: true });
   for (const groupId of [7n, 8n, 9n, 0n]) {
     const log = await openGroup(logs, groupId);
     await log.append({
@@ -146,9 +147,9 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
   ],
   [
     "a newer format",
-    [sealed(RECORD_KEYS.format, encodeIndex(3n))],
+    [sealed(RECORD_KEYS.format, encodeIndex(5n))],
     ["all: version at /raft/format"],
-    ["/raft/format: the log has format version 3, this program reads versions 1 and 2"],
+    ["/raft/format: the log has format version 5, this program reads versions 1 to 4"],
   ],
   [
     "no identity",
@@ -283,8 +284,8 @@ describe("a node", () => {
     ["a record", [recordOfGroup(7n, GROUP_RECORD_KEYS.state, JUNK)], { size: 12, dead: 9 }],
     ["an entry", [entryOfSeven(6n, JUNK)], { size: 12, dead: 9 }],
   ])("keeps all entries of a rejected group: %s is damaged", async (_, edits, counts) => {
-    const { size, dead } = (await loadLogFile(await fileWith(...edits))).shared;
-    expect({ size, dead }).toEqual(counts);
+    const { stored, dead } = (await loadLogFile(await fileWith(...edits))).shared;
+    expect({ size: stored - dead, dead }).toEqual(counts);
   });
 
   test("does not mix up records that use overflow pages", async () => {
@@ -315,9 +316,9 @@ describe("a node", () => {
     expect(await verifyLog(await inspect(file))).toMatchObject({ problems: [], entries: 5, leftovers: 3 });
     await entry(3n, JUNK)(file);
     const logs = await openGroups(dirname(file));
-    await expect.poll(() => logs.stats().batches, { interval: 1 }).toBe(1);
+    await (await openGroup(logs, 0n)).append(writeOf(entriesOf(10, 10, 2)));
     await logs.close();
-    expect(await verifyLog(await inspect(file))).toMatchObject({ problems: [], entries: 5, leftovers: 0 });
+    expect(await verifyLog(await inspect(file))).toMatchObject({ problems: [], entries: 6, leftovers: 0 });
     const keys = recordsIn(file).map(({ key }) => key);
     expect(keys, "the marker that warns older versions of other groups").toContainEqual(
       entryKey(GROUPS_MARK),

@@ -211,7 +211,7 @@ describe("runs that change nothing", () => {
   });
 
   test.each([
-    { part: "17/3 ", key: "/raft/entry/17", messagePart: "move the folder away" },
+    { part: "17/3 ", key: "/raft/entry/2 to 20", messagePart: "move the folder away" },
     { part: "test-cluster", key: "/raft/identity", messagePart: "recover another node" },
   ])("a log with a damaged $key is refused and left unlocked", async ({ part, key, messagePart }) => {
     const dir = await stoppedLog();

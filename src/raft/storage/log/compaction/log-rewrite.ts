@@ -2,13 +2,14 @@
 // entries are copied and the files are swapped.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
+import type { Entry } from "../../../../gen/eraftpb_pb.js";
 import { type LogIndex, maxOf, minOf } from "../../../core/types.js";
 import { copyAndSwap } from "../../lmdb/copy-and-swap.js";
-import { missingEntry, type StorageFault } from "../../storage-fault.js";
+import { StorageFault } from "../../storage-fault.js";
 import { NEW_LOG_PREFIX, requireSpaceFor } from "../../storage-files.js";
-import { type EntryRecords, LogEnvironment } from "../environment.js";
+import { LogEnvironment } from "../environment.js";
+import type { IndexSpan } from "../garbage.js";
 import type { GroupChange } from "../group-change.js";
-import { entryKeyName } from "../records/keys.js";
 import type { LogExtent } from "../records/record-values.js";
 import type { SharedLog } from "../shared-log.js";
 import { SharedCopy } from "./shared-copy.js";
@@ -28,8 +29,8 @@ export interface LogRewriteOptions {
 
 export interface RewrittenLog {
   readonly environment: LogEnvironment;
-  /** Inclusive ranges of group 0's entries in the new file that have left the log since they were copied. */
-  readonly garbage: readonly { readonly from: LogIndex; readonly to: LogIndex }[];
+  /** The entries of group 0 in the new file that were compacted after they were copied. */
+  readonly garbage: IndexSpan;
   /** Number of entries of the other groups in the new file. */
   readonly sharedEntries: number;
 }
@@ -54,7 +55,7 @@ export class LogRewrite {
   #highest: LogIndex = 0n;
   /** The copy matches the file in use from the current start of the log up to this index. */
   #copied: LogIndex = 0n;
-  /** The first index that the batch in flight writes. */
+  /** The first index that the batch in flight writes or deletes. */
   #changing: LogIndex | undefined;
   #batchIsInFlight = false;
   #wake: () => void = () => {};
@@ -66,7 +67,7 @@ export class LogRewrite {
 
   /** Must be called before every batch is written. */
   batchBegins(changes: readonly GroupChange[]): void {
-    const first = changes.find(({ groupId }) => groupId === 0n)?.entries[0]?.index;
+    const first = changes.find(({ groupId }) => groupId === 0n)?.replacedFrom;
     this.#batchIsInFlight = true;
     this.#changing = first;
     if (first !== undefined) this.#copied = minOf(this.#copied, first - 1n);
@@ -95,7 +96,7 @@ export class LogRewrite {
     return copyAndSwap({
       file: environment.file,
       prefix: NEW_LOG_PREFIX,
-      create: (path) => requireSpaceFor(path).then(() => LogEnvironment.create(path)),
+      create: (path) => requireSpaceFor(path).then(() => LogEnvironment.create(path, environment.hasRuns)),
       fill: (copy, swap) => this.#fill(copy, swap),
       closeReplaced: () => environment.close(),
     }).then(({ isReplaced }) => isReplaced);
@@ -116,7 +117,7 @@ export class LogRewrite {
     const { environment, shared } = this.#options;
     if (environment.groupStore === undefined) return !this.#abandoned;
     await copy.prepareForGroups(shared);
-    const most = (shared.size + MIN_SLICE_ENTRIES) * Number(MAX_COPIES);
+    const most = (shared.stored + MIN_SLICE_ENTRIES) * Number(MAX_COPIES);
     while (!this.#abandoned && others.stored <= most && (await others.copyEntries())) await nextTurn();
     return !this.#abandoned && others.stored <= most;
   }
@@ -130,14 +131,14 @@ export class LogRewrite {
       if (this.#abandoned || allowance < 0n) return false;
       const missing = this.#missing();
       const slice = this.#readSlice(this.#sliceEntries * SLICE_BYTES_PER_ENTRY);
-      if (slice.records.length === 0) {
+      if (slice.length === 0) {
         if (missing <= LAST_ENTRIES) break;
         // Entries that the batch in flight changes or deletes can be copied only after it.
         await this.#batchIsDone();
         continue;
       }
-      allowance -= BigInt(slice.records.length);
-      await copy.writeRecords(slice);
+      allowance -= BigInt(slice.length);
+      await this.#writeSlice(copy, slice);
       isGaining = this.#missing() < missing;
       this.#sliceEntries = isGaining
         ? Math.max(MIN_SLICE_ENTRIES, this.#sliceEntries / 2)
@@ -147,21 +148,10 @@ export class LogRewrite {
     return !this.#abandoned;
   }
 
-  /**
-   * Waits for the batch in flight.
-   * @throws StorageFault `gap`, synchronously, if no batch is in flight to explain the missing entry
-   */
   #batchIsDone(): Promise<void> {
-    if (!this.#batchIsInFlight) throw this.#gap();
     return new Promise((resolve) => {
       this.#wake = resolve;
     });
-  }
-
-  #gap(): StorageFault {
-    const { environment, extent } = this.#options;
-    const next = maxOf(this.#copied, extent().boundary.index) + 1n;
-    return missingEntry(environment.file, entryKeyName(next));
   }
 
   /** Copies the remaining entries and the metadata records while writes are paused. Returns false if too much is left. */
@@ -176,19 +166,15 @@ export class LogRewrite {
       while (await others.copyEntries());
       await others.copyRecords();
     }
-    let slice = this.#readSlice(LAST_SLICE_BYTES);
-    while (this.#missing() > 0n && slice.records.length > 0) {
-      await copy.writeRecords(slice);
-      slice = this.#readSlice(LAST_SLICE_BYTES);
-    }
-    if (this.#missing() > 0n) throw this.#gap();
-    await copy.writeRecords(slice, environment.readAllRecords());
+    while (this.#missing() > 0n) await this.#writeSlice(copy, this.#readSlice(LAST_SLICE_BYTES));
+    // The format may have changed meanwhile.
+    if (environment.hasRuns) copy.useRuns();
+    const records = environment.readAllRecords();
+    await copy.fill({ records, entries: [], replacedFrom: last + 1n, extent: extent() });
     await swap();
-    const garbage = [
-      { from: this.#lowest ?? last + 1n, to: minOf(boundary.index, this.#highest) },
-      { from: last + 1n, to: this.#highest },
-    ];
-    replace({ environment: copy.named(environment.file), garbage, sharedEntries: others.stored });
+    copy.renamedTo(environment.file);
+    const garbage = { from: this.#lowest ?? last + 1n, to: minOf(boundary.index, this.#highest) };
+    replace({ environment: copy, garbage, sharedEntries: others.stored });
     return true;
   }
 
@@ -197,17 +183,28 @@ export class LogRewrite {
     return last - maxOf(this.#copied, boundary.index);
   }
 
-  /** Reads the next entries to copy, stopping before those that the batch in flight changes. */
-  #readSlice(maxBytes: number): EntryRecords {
+  /**
+   * Reads the next entries to copy. Returns none only if the batch in flight changes or deletes them.
+   * @throws StorageFault `gap` or `checksum`
+   */
+  #readSlice(maxBytes: number): readonly Entry[] {
     const { boundary, last } = this.#options.extent();
     const from = maxOf(this.#copied, boundary.index) + 1n;
-    const end = minOf(last, this.#changing === undefined ? last : this.#changing - 1n);
-    const to = minOf(end, from + BigInt(this.#sliceEntries) - 1n);
-    const slice = this.#options.environment.readRecords(from, to, maxBytes);
-    if (slice.records.length === 0) return slice;
+    const end = minOf(this.#changing ?? last + 1n, minOf(last + 1n, from + BigInt(this.#sliceEntries)));
+    try {
+      return this.#options.environment.readEntries(0n, from, end, maxBytes);
+    } catch (error) {
+      if (this.#batchIsInFlight && error instanceof StorageFault && error.code === "gap") return [];
+      throw error;
+    }
+  }
+
+  /** Must be called in the turn in which the slice was read, before another batch can begin. */
+  #writeSlice(copy: LogEnvironment, entries: readonly Entry[]): Promise<void> {
+    const from = entries[0]?.index;
     this.#lowest ??= from;
-    this.#copied = from + BigInt(slice.records.length) - 1n;
+    this.#copied = entries.at(-1)?.index ?? this.#copied;
     this.#highest = maxOf(this.#highest, this.#copied);
-    return slice;
+    return copy.fill({ records: new Map(), entries, replacedFrom: from, extent: this.#options.extent() });
   }
 }

@@ -1,13 +1,21 @@
-// Copies the data of all groups except group 0 into another file. An entry's key never changes, so copied entries need no second
+// Copies the data of all groups except group 0 into another file. A run never changes, so copied runs need no second
 // check, whatever is written meanwhile. Records do change, so they are copied last.
 
+import { LogDatabase } from "../../../../gen/records/raft_pb.js";
 import { damagedRecord } from "../../storage-fault.js";
 import type { LogEnvironment } from "../environment.js";
-import type { StoredItem } from "../group-store.js";
-import { FIRST_RECORD, groupEntryKey, groupKeyName, readGroupKey } from "../records/group-keys.js";
-import { entryKeyName } from "../records/keys.js";
-import { entryRecordProblem, groupChecksum } from "../records/record-codec.js";
+import {
+  FIRST_RECORD,
+  type GroupEntryKey,
+  groupEntryKey,
+  groupKeyName,
+  readGroupKey,
+} from "../records/group-keys.js";
+import { runKeyName } from "../records/keys.js";
+import { groupChecksum } from "../records/record-codec.js";
+import { runProblem } from "../records/run-codec.js";
 import type { SharedLog } from "../shared-log.js";
+import type { StoredItem } from "../write-set.js";
 
 /** Items copied per slice. */
 const SLICE_ITEMS = 512;
@@ -37,7 +45,7 @@ export class SharedCopy {
   }
 
   /**
-   * Copies the next entries that still belong to a log. Returns false if there were none left.
+   * Copies the next runs that still have an entry of a log. Returns false if there were none left.
    * @throws StorageFault `checksum`
    */
   async copyEntries(): Promise<boolean> {
@@ -47,11 +55,17 @@ export class SharedCopy {
       SLICE_BYTES,
     );
     if (items === undefined || items.length === 0) return false;
-    const live = items.filter((item) => this.#isAlive(item));
-    await this.to.writeItems(live);
-    this.#stored += live.length;
-    const last = readGroupKey(items.at(-1)?.key ?? FIRST_RECORD);
-    if (last?.kind === "entry") this.#next = last.sequence + 1;
+    const live: StoredItem[] = [];
+    for (const item of items) {
+      const run = readGroupKey(item.key);
+      if (run?.kind !== "entry") continue;
+      this.#next = run.sequence + 1;
+      if (!this.log.isAlive(run)) continue;
+      this.#verify(run, item.value);
+      live.push(item);
+      this.#stored += run.count;
+    }
+    await this.#write(live);
     return true;
   }
 
@@ -59,7 +73,7 @@ export class SharedCopy {
   skipDeleted(): void {
     const [next] = this.from.groupStore?.readItems(groupEntryKey(this.#next, 0n, 0n), 1, 1) ?? [];
     const entry = next && readGroupKey(next.key);
-    this.#next = entry?.kind === "entry" ? entry.sequence : this.log.nextSequence;
+    this.#next = entry?.kind === "entry" ? entry.sequence - entry.count + 1 : this.log.nextSequence;
   }
 
   /** Copies the records of all groups. No writes may run concurrently. */
@@ -68,21 +82,22 @@ export class SharedCopy {
     for (;;) {
       const items = this.from.groupStore?.readItems(start, SLICE_ITEMS, SLICE_BYTES) ?? [];
       const records = items.filter(({ key }) => readGroupKey(key)?.kind === "record");
-      await this.to.writeItems(records);
+      await this.#write(records);
       const last = records.at(-1);
       if (last === undefined || records.length < items.length) return;
       start = Buffer.concat([last.key, AFTER]);
     }
   }
 
-  #isAlive({ key, value }: StoredItem): boolean {
-    const entry = readGroupKey(key);
-    if (entry?.kind !== "entry") return false;
-    const { groupId, index } = entry;
-    if (!this.log.isAlive(entry)) return false;
+  #write(items: readonly StoredItem[]): Promise<void> {
+    return this.to.writeItems(items.map(({ key, value }) => ({ database: LogDatabase.GROUPS, key, value })));
+  }
+
+  #verify(run: GroupEntryKey, record: Buffer): void {
+    const { groupId } = run;
     // The entries of a group that failed to load are kept unchanged.
-    if (this.log.positionOf(groupId, index) === undefined) return true;
-    if (entryRecordProblem(index, value, groupChecksum(groupId)) === undefined) return true;
-    throw damagedRecord(this.from.file, groupKeyName(groupId, entryKeyName(index)));
+    if (this.log.positionsOf(groupId) === undefined) return;
+    if (runProblem(run, record, groupChecksum(groupId)) === undefined) return;
+    throw damagedRecord(this.from.file, groupKeyName(groupId, runKeyName(run)));
   }
 }

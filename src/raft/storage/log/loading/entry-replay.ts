@@ -2,11 +2,12 @@
 // appended since then update it. Entries arrive in write order and include dead ones.
 
 import type { HardState } from "../../../../gen/eraftpb_pb.js";
-import type { GroupId, LogIndex } from "../../../core/types.js";
+import { type GroupId, type LogIndex, maxOf, minOf } from "../../../core/types.js";
 import { EntryPositions } from "../entry-positions.js";
-import type { GroupEntryKey } from "../records/group-keys.js";
-import { entryRecordHardState } from "../records/record-codec.js";
+import { type GroupEntryKey, sequenceIn } from "../records/group-keys.js";
 import type { GroupState } from "../records/record-values.js";
+import { firstIndexOf } from "../records/run.js";
+import { runHardState } from "../records/run-codec.js";
 import type { TermRuns } from "../term-runs.js";
 import { EntryChain } from "./loaded-log.js";
 
@@ -40,24 +41,25 @@ export class EntryReplay {
     return this.#chain.terms;
   }
 
-  /** Replays an entry, intact or not. It replaces all earlier entries from its index on. */
-  take({ sequence, index }: GroupEntryKey, record: Buffer, isIntact: boolean): void {
-    const { boundary, last } = this.state.extent;
-    if (sequence >= this.state.sequence) this.#begin();
-    else if (index > last) return;
-    if (index <= boundary.index) return;
-    if (index > this.#chain.next) {
+  /** Replays a run, intact or not. It replaces all earlier entries from its first index on. */
+  take(run: GroupEntryKey, record: Buffer, isIntact: boolean): void {
+    const { extent } = this.state;
+    if (run.sequence >= this.state.sequence) this.#begin();
+    const first = maxOf(firstIndexOf(run), extent.boundary.index + 1n);
+    const last = this.#isSince ? run.index : minOf(run.index, extent.last);
+    if (first > last) return;
+    if (first > this.#chain.next) {
       this.#isGapOpen = true;
       return;
     }
-    if (index < this.#chain.next) {
-      this.#chain.truncateFrom(index);
-      this.positions.truncateFrom(index);
+    if (first < this.#chain.next) {
+      this.#chain.truncateFrom(first);
+      this.positions.truncateFrom(first);
     }
     this.#isGapOpen = false;
-    this.#chain.append(record, isIntact);
-    this.positions.append(index, sequence);
-    if (this.#isSince && isIntact) this.#hardState = entryRecordHardState(record) ?? this.#hardState;
+    this.#chain.append(run, record, isIntact, last);
+    this.positions.append(first, sequenceIn(run, first), Number(last - first) + 1);
+    if (this.#isSince && isIntact) this.#hardState = runHardState(record) ?? this.#hardState;
   }
 
   /**

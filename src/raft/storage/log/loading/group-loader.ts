@@ -1,12 +1,14 @@
 // Loads and validates the log of a group other than group 0.
 
-import type { GroupId, LogIndex } from "../../../core/types.js";
+import type { GroupId } from "../../../core/types.js";
 import type { StorageFault } from "../../storage-fault.js";
 import type { EntryPositions } from "../entry-positions.js";
 import type { GroupEntryKey } from "../records/group-keys.js";
 import { GROUP_RECORD_KEYS } from "../records/keys.js";
-import { entryRecordProblem, groupChecksum } from "../records/record-codec.js";
+import { groupChecksum } from "../records/record-codec.js";
 import { decodeGroupState, type LogPosition } from "../records/record-values.js";
+import type { Run } from "../records/run.js";
+import { runProblem } from "../records/run-codec.js";
 import { EntryReplay } from "./entry-replay.js";
 import type { LoadedLog, SealedRecords } from "./loaded-log.js";
 import { contradictions } from "./record-consistency.js";
@@ -45,9 +47,9 @@ export class GroupLoader {
     return this.#found;
   }
 
-  /** Whether `record` was written for this group's entry at `index`. */
-  owns(index: LogIndex, record: Buffer): boolean {
-    return entryRecordProblem(index, record, this.#checksum) === undefined;
+  /** Whether `record` was written for this run of this group. */
+  owns(run: Run, record: Buffer): boolean {
+    return runProblem(run, record, this.#checksum) === undefined;
   }
 
   /** Marks the whole group as damaged, so that `finish` throws. */
@@ -56,7 +58,7 @@ export class GroupLoader {
   }
 
   take(key: GroupEntryKey, record: Buffer, isIntact: boolean): void {
-    this.#found += 1;
+    this.#found += key.count;
     this.#replay.take(key, record, isIntact);
   }
 

@@ -1,11 +1,14 @@
-// Opens a log folder: takes its lock, creates the log if there is none, and verifies it.
+// Opens a log folder: takes its lock, creates the log if there is none, verifies it, and restores a lost batch.
 
 import { rename, rm } from "node:fs/promises";
 import { join } from "node:path";
+import { systemClock } from "../../../../util/system-clock.js";
 import { wrongType } from "../../../core/input/values.js";
 import type { NodeId } from "../../../core/types.js";
 import { FolderLock } from "../../folder-lock.js";
 import { removeCopies } from "../../lmdb/copy-and-swap.js";
+import { commitCause } from "../../lmdb/written-file.js";
+import { failedWrite } from "../../storage-fault.js";
 import {
   isMissing,
   LOG_FILE,
@@ -16,15 +19,18 @@ import {
   syncFile,
   syncFolder,
 } from "../../storage-files.js";
+import { NO_LOG } from "../batch-plan.js";
 import { LogEnvironment } from "../environment.js";
 import type { LogIdentity } from "../records/record-values.js";
 import { initialRecords, type LoadedFile, loadLogFile } from "./load-log.js";
+import { removeRescueFile, writeRescueFile } from "./rescue-file.js";
 
 export interface LogFolder {
   readonly dir: string;
   readonly clusterId: string;
   readonly nodeId: NodeId;
   readonly keepsStoredId?: boolean | undefined;
+  readonly keepsFormat?: boolean | undefined;
 }
 
 export interface OpenedLog {
@@ -58,19 +64,39 @@ async function openLocked(folder: LogFolder, lock: FolderLock): Promise<OpenedLo
   const { clusterId, nodeId, keepsStoredId } = folder;
   const file = join(folder.dir, LOG_FILE);
   await removeCopies(folder.dir, NEW_LOG_PREFIX);
-  if (isMissing(file)) await createLog(folder.dir, { clusterId, nodeId });
+  if (isMissing(file)) await createLog(folder);
   const loaded = await loadLogFile(file, keepsStoredId === true ? { clusterId } : { clusterId, nodeId });
-  const environment = LogEnvironment.open(file, loaded.isShared ? loaded.shared : undefined);
-  return { identity: loaded.identity, environment, lock, loaded };
+  return { identity: loaded.identity, environment: await openLoadedFile(file, loaded), lock, loaded };
+}
+
+/**
+ * Opens a file for writing, and commits the batch that loading has found without its meta page. The caller holds the folder's lock.
+ * @throws StorageFault `writeFailed`
+ */
+export async function openLoadedFile(file: string, loaded: LoadedFile): Promise<LogEnvironment> {
+  const environment = await LogEnvironment.open(file, loaded);
+  const { lostBatch } = loaded;
+  try {
+    if (lostBatch !== undefined) {
+      await writeRescueFile(file, lostBatch.previous, lostBatch.puts);
+      await environment.writeItems(lostBatch.puts);
+    }
+    await removeRescueFile(file);
+    return environment;
+  } catch (error) {
+    // After a failed write, LMDB may never finish closing.
+    environment.close().catch(() => {});
+    throw failedWrite(file, await commitCause(error, systemClock));
+  }
 }
 
 /** Creates the log under a temporary name, so that a file with the final name is always complete. */
-async function createLog(dir: string, identity: LogIdentity): Promise<void> {
+async function createLog({ dir, clusterId, nodeId, keepsFormat }: LogFolder): Promise<void> {
   const file = join(dir, NEW_LOG_FILE);
   await requireSpaceFor(file);
-  const environment = await LogEnvironment.create(file);
+  const environment = await LogEnvironment.create(file, keepsFormat !== true);
   try {
-    await environment.putRecords(initialRecords(identity));
+    await environment.fill({ ...NO_LOG, records: initialRecords({ clusterId, nodeId }), entries: [] });
   } finally {
     await environment.close();
   }

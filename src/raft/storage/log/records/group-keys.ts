@@ -3,13 +3,14 @@
 
 import type { GroupId, LogIndex } from "../../../core/types.js";
 import { type GroupRecordKey, recordKeyBytes } from "./keys.js";
+import { type Run, readRunCount, runCountBytes } from "./run.js";
 
 export const GROUPS_DATABASE = "groups";
 
 const RECORD_MARK = 0x67; // g
 const ENTRY_MARK = 0x6c; // l
 const RECORD_NAME_AT = 9;
-const ENTRY_KEY_BYTES = 25;
+const COUNT_AT = 25;
 
 /** Returns the key of a group's record: `g`, the group's id, and the record's name. */
 export function groupRecordKey(groupId: GroupId, key: GroupRecordKey): Buffer {
@@ -25,29 +26,31 @@ export function groupRecordKey(groupId: GroupId, key: GroupRecordKey): Buffer {
 export const FIRST_RECORD = Buffer.from([RECORD_MARK]);
 export const FIRST_ENTRY = Buffer.from([ENTRY_MARK]);
 
-/** Returns a new buffer with an entry's key: `l`, its sequence number across all groups, the group's id, and its index. */
-export function groupEntryKey(sequence: number, groupId: GroupId, index: LogIndex): Buffer {
-  return Buffer.from(transientGroupEntryKey(sequence, groupId, index));
+/**
+ * Returns the key of a run: `l`, the sequence number of its last entry across all groups, the group's id, that entry's index, and
+ * the count.
+ */
+export function groupEntryKey(sequence: number, groupId: GroupId, index: LogIndex, count = 1): Buffer {
+  const key = Buffer.allocUnsafe(COUNT_AT + runCountBytes(count));
+  key[0] = ENTRY_MARK;
+  key.writeUInt32BE(Math.floor(sequence / 0x1_0000_0000), 1);
+  key.writeUInt32BE(sequence % 0x1_0000_0000, 5);
+  key.writeBigUInt64BE(groupId, 9);
+  key.writeBigUInt64BE(index, 17);
+  if (count > 1) key.writeUInt16BE(count, COUNT_AT);
+  return key;
 }
 
-const scratch = Buffer.allocUnsafeSlow(ENTRY_KEY_BYTES);
-scratch[0] = ENTRY_MARK;
-const scratchView = new DataView(scratch.buffer, scratch.byteOffset, scratch.byteLength);
-
-/** Like `groupEntryKey`, but the next call overwrites the buffer. Pass it only to functions that copy the key before they return. */
-export function transientGroupEntryKey(sequence: number, groupId: GroupId, index: LogIndex): Buffer {
-  scratchView.setUint32(1, sequence / 0x1_0000_0000);
-  scratchView.setUint32(5, sequence % 0x1_0000_0000);
-  scratchView.setBigUint64(9, groupId);
-  scratchView.setBigUint64(17, index);
-  return scratch;
-}
-
-export interface GroupEntryKey {
+export interface GroupEntryKey extends Run {
   readonly kind: "entry";
+  /** The sequence number of the last entry. Those of a run are consecutive. */
   readonly sequence: number;
   readonly groupId: GroupId;
-  readonly index: LogIndex;
+}
+
+/** Returns the sequence number that the entry at `index` has in this run. */
+export function sequenceIn(run: GroupEntryKey, index: LogIndex): number {
+  return run.sequence - Number(run.index - index);
 }
 
 export type GroupKey =
@@ -59,10 +62,17 @@ export function readGroupKey(bytes: Buffer): GroupKey | undefined {
     const name = bytes.toString("latin1", RECORD_NAME_AT);
     return { kind: "record", groupId: bytes.readBigUInt64BE(1), name };
   }
-  if (bytes[0] !== ENTRY_MARK || bytes.length !== ENTRY_KEY_BYTES) return undefined;
+  const count = readRunCount(bytes, COUNT_AT);
+  if (bytes[0] !== ENTRY_MARK || count === undefined) return undefined;
   const sequence = bytes.readUInt32BE(1) * 0x1_0000_0000 + bytes.readUInt32BE(5);
   if (!Number.isSafeInteger(sequence)) return undefined;
-  return { kind: "entry", sequence, groupId: bytes.readBigUInt64BE(9), index: bytes.readBigUInt64BE(17) };
+  return {
+    kind: "entry",
+    sequence,
+    groupId: bytes.readBigUInt64BE(9),
+    index: bytes.readBigUInt64BE(17),
+    count,
+  };
 }
 
 /** Returns the human-readable name of a group's record or entry. */

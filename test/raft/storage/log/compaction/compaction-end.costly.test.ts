@@ -9,7 +9,7 @@ import type { GroupLog } from "../../../../../src/raft/storage/group-log.js";
 import type { GroupLogs } from "../../../../../src/raft/storage/group-logs.js";
 import { LogEnvironment } from "../../../../../src/raft/storage/log/environment.js";
 import { LogWriter } from "../../../../../src/raft/storage/log/log-writer.js";
-import { entryKey } from "../../../../../src/raft/storage/log/records/keys.js";
+import { entryKey, GROUPS_MARK, readEntryKey } from "../../../../../src/raft/storage/log/records/keys.js";
 import { SnapshotFiles } from "../../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { temporaryFolder } from "../../../../support/temporary-folder.js";
 import { testUnlessWindows as test } from "../../../../support/windows-rules.js";
@@ -100,16 +100,12 @@ test.each<[string, bigint[], bigint, (log: GroupLog) => Promise<unknown>, number
   const first = await folder.group(0n);
   await first.saveMembership(first.membership);
   await folder.logs.close();
-  const stored = recordsIn(join(folder.dir, "raft.mdb"));
-  const defaultGroupEntries = stored.filter(
-    ({ name, value }) => name.startsWith("entries: ") && value.length > 0,
-  );
-  const otherGroupEntries = stored.filter(({ name }) => name.startsWith("groups: l"));
   const again = await open(folder.dir);
-  expect(defaultGroupEntries).toHaveLength((await again.group(0n)).stats().entries);
-  expect(folder.logs.stats().garbageKeys).toBe(
-    otherGroupEntries.length - (await again.group(7n)).stats().entries,
-  );
+  const { storage } = await again.group(0n);
+  const stored = recordsIn(join(folder.dir, "raft.mdb")).flatMap(({ key }) => readEntryKey(key)?.index ?? []);
+  const outside = stored.filter((index) => index < storage.firstIndex() || index > storage.lastIndex());
+  expect(outside.filter((index) => index !== GROUPS_MARK)).toEqual([]);
+  expect(folder.logs.stats().garbageKeys).toBe(again.logs.stats().garbageKeys);
   expect(await stateOf(again)).toEqual(expect.arrayContaining(expected));
 });
 
@@ -126,10 +122,12 @@ test.each([20, 200])("a missing entry among %d fails the compaction and is named
   const folder = await filled();
   const write = vi.spyOn(LogEnvironment.prototype, "write");
   onTestFinished(() => write.mockRestore());
-  await (await folder.group(0n)).append(writeOf(entriesOf(2, last, 1)));
+  const log = await folder.group(0n);
+  for (const entries of [entriesOf(2, 14, 1), entriesOf(15, 15, 1), entriesOf(16, last, 1)])
+    await log.append(writeOf(entries));
   const [environment] = write.mock.contexts;
   if (!(environment instanceof LogEnvironment)) throw new Error("no write reached the environment");
-  await environment.write([changeOf({ removals: [15n] })]);
+  await environment.write([changeOf({ garbage: { from: 15n, to: 15n } })]);
   await expect(folder.logs.compactFile()).rejects.toMatchObject({ code: "gap", key: "/raft/entry/15" });
-  expect(recordsIn(environment.file).map(({ key }) => key)).toContainEqual(entryKey(BigInt(last)));
+  expect(recordsIn(environment.file).map(({ key }) => key)).toContainEqual(entryKey(BigInt(last), last - 15));
 });

@@ -22,7 +22,7 @@ async function decider(
   options: Partial<FileCompactionOptions> = {},
 ) {
   const dir = temporaryFolder();
-  const environment = LogEnvironment.open(join(dir, "raft.mdb"));
+  const environment = await LogEnvironment.create(join(dir, "raft.mdb"), true);
   vi.spyOn(environment, "stats").mockReturnValue({ fileBytes: usedBytes + freeBytes, usedBytes, freeBytes });
   const rewrite = vi.spyOn(LogRewrite.prototype, "run").mockResolvedValue(true);
   onTestFinished(() => {

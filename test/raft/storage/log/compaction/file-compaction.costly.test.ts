@@ -186,8 +186,8 @@ test.each([0n, 1n])("aborts when group %d grows faster than it is copied", async
 });
 
 test.each([
-  [0n, "/raft/entry/17"],
-  [1n, "/group/1/raft/entry/17"],
+  [0n, "/raft/entry/2 to 30"],
+  [1n, "/group/1/raft/entry/2 to 30"],
 ])("a corrupted entry of group %d fails the compaction and is named", async (groupId, key) => {
   const dir = temporaryFolder();
   const logs = await openGroups(dir, { compactFileBytes: Number.POSITIVE_INFINITY });

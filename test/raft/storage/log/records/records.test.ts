@@ -1,5 +1,6 @@
 // Keys and records round-trip, and malformed ones are rejected.
 
+import { isDeepStrictEqual } from "node:util";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { newHardState, newNormalEntry } from "../../../../../src/raft/core/messages.js";
@@ -10,23 +11,26 @@ import {
 } from "../../../../../src/raft/storage/log/records/group-keys.js";
 import {
   entryKey,
-  entryKeyIndex,
   GROUP_RECORD_KEYS,
+  readEntryKey,
 } from "../../../../../src/raft/storage/log/records/keys.js";
 import {
-  ENTRY_HEADER_BYTES,
-  entryRecordHardState,
-  entryRecordIndex,
-  entryRecordProblem,
-  entryRecordTerm,
   groupChecksum,
-  readEntryRecord,
   sealRecord,
   unsealRecord,
 } from "../../../../../src/raft/storage/log/records/record-codec.js";
+import {
+  ENTRY_HEADER_BYTES,
+  maxEncodedBytes,
+  RunEncoder,
+  readRun,
+  runHardState,
+  runProblem,
+} from "../../../../../src/raft/storage/log/records/run-codec.js";
 import { crc32 } from "../../../../../src/util/checksum.js";
 import { propertyRuns } from "../../../../support/property.js";
 import { recordOf } from "../../stored-records.js";
+import { entriesOf } from "../../support.js";
 
 const u64 = fc.bigInt(0n, 2n ** 64n - 1n);
 const bytes = fc.uint8Array({ maxLength: 3 });
@@ -36,35 +40,67 @@ function shifted(record: Buffer): Buffer {
   return Buffer.concat([Buffer.alloc(5), record]).subarray(5);
 }
 
-test("an entry round-trips with its hard state, even with an unknown type", async () => {
+test("entries round-trip with their hard state, even with an unknown type", async () => {
   const fields = fc.record({
-    index: u64,
-    term: u64,
-    entryType: fc.constantFrom<number>(0, 1, 2, 300, -1),
+    term: fc.constantFrom(1n, 1n, 1n, 2n ** 64n - 1n),
+    entryType: fc.constantFrom<number>(0, 0, 0, 0, 0, 1, 2, 300, -1),
     context: bytes,
-    data: bytes,
-    syncLog: fc.boolean(),
+    data: fc.oneof(
+      { weight: 9, arbitrary: bytes },
+      fc.nat(70_000).map((length) => new Uint8Array(length).fill(7)),
+    ),
+    syncLog: fc.constantFrom(false, false, false, false, true),
   });
   const hardStates = fc.option(
     fc.tuple(u64, u64, u64).map((values) => newHardState(...values)),
     { nil: undefined, freq: 2 },
   );
-  const property = fc.property(fields, u64, hardStates, (generated, groupId, hardState) => {
-    const entry = { ...newNormalEntry(0n, 0n), ...generated };
-    const record = shifted(recordOf(entry, groupId, hardState));
-    expect(entryRecordProblem(entry.index, record, groupChecksum(groupId))).toBeUndefined();
-    expect(readEntryRecord(record)).toEqual(entry);
-    expect([entryRecordIndex(record), entryRecordTerm(record)]).toEqual([entry.index, entry.term]);
-    expect(entryRecordHardState(record)).toEqual(hardState);
+  const given = fc.record({
+    first: fc.bigInt(1n, 2n ** 64n - 20n),
+    all: fc.array(fields, { minLength: 1, maxLength: 12 }),
+    groupId: u64,
+    hardState: hardStates,
+    hasRuns: fc.boolean(),
+  });
+  const property = fc.property(given, ({ first, all, groupId, hardState, hasRuns }) => {
+    const entries = all.map((each, at) => ({ ...newNormalEntry(0n, first + BigInt(at)), ...each }));
+    const checksum = groupChecksum(groupId);
+    const runs = new RunEncoder(maxEncodedBytes(entries)).encode(entries, { hasRuns, checksum, hardState });
+    for (const run of runs) expect(runProblem(run, shifted(run.record), checksum)).toBeUndefined();
+    const decoded = runs.flatMap((run) => [...readRun(run, shifted(run.record))]);
+    expect(isDeepStrictEqual(decoded, entries)).toBe(true);
+    expect(runs.map(({ record }) => runHardState(record))).toEqual([
+      ...runs.slice(1).map(() => undefined),
+      hardState,
+    ]);
+    if (!hasRuns) expect(runs).toHaveLength(entries.length);
   });
   await fc.assert(property, propertyRuns(100));
+});
+
+test("normal entries of one term share records of at most 16 pages", () => {
+  const entries = [...entriesOf(1, 600, 1, 256), ...entriesOf(601, 603, 2)];
+  const runs = new RunEncoder(maxEncodedBytes(entries)).encode(entries, { hasRuns: true });
+  expect(runs.map(({ count }) => count)).toEqual([251, 251, 98, 3]);
+});
+
+test.each<[string, (record: Buffer) => unknown]>([
+  ["more entries than it has", (record) => record.writeUInt32BE(4, 20)],
+  ["fewer entries than it has", (record) => record.writeUInt32BE(2, 20)],
+  ["an entry that reaches beyond it", (record) => record.writeUInt16BE(500, ENTRY_HEADER_BYTES)],
+])("a run is malformed if it claims %s", (_, change) => {
+  const record = recordOf(entriesOf(5, 7, 1));
+  change(record);
+  record.writeUInt32BE(crc32(record.subarray(4)));
+  expect(runProblem({ index: 7n, count: record.readUInt32BE(20) }, record)).toBe("malformed");
 });
 
 test("a record is valid only under its own key and group", () => {
   const [own, others] = [groupChecksum(7n), groupChecksum(7n + 2n ** 32n)];
   const entry = recordOf(newNormalEntry(1n, 5n), 7n);
-  expect(entryRecordProblem(6n, entry, own)).toBe("checksum");
-  expect(entryRecordProblem(5n, entry, others)).toBe("checksum");
+  expect(runProblem({ index: 6n, count: 1 }, entry, own)).toBe("checksum");
+  expect(runProblem({ index: 5n, count: 2 }, entry, own)).toBe("checksum");
+  expect(runProblem({ index: 5n, count: 1 }, entry, others)).toBe("checksum");
   const { confState, snapshot } = GROUP_RECORD_KEYS;
   const record = shifted(sealRecord(confState, Buffer.alloc(0), own));
   expect(unsealRecord(confState, record, own)).toHaveLength(0);
@@ -80,7 +116,7 @@ test.each([undefined, newHardState(1n, 2n, 3n)])(
     const problemWith = (contextBytes: number) => {
       record.writeUInt32BE(contextBytes, ENTRY_HEADER_BYTES - 4);
       record.writeUInt32BE(crc32(record.subarray(4)));
-      return entryRecordProblem(5n, record);
+      return runProblem({ index: 5n, count: 1 }, record);
     };
     expect([problemWith(3), problemWith(4)]).toEqual([undefined, "malformed"]);
   },
@@ -89,18 +125,19 @@ test.each([undefined, newHardState(1n, 2n, 3n)])(
 test("keys round-trip and are not overwritten by later keys", () => {
   const large = 2n ** 64n - 2n;
   const keys = [entryKey(large), groupEntryKey(3, large, 5n), groupRecordKey(large, GROUP_RECORD_KEYS.state)];
-  const others = [entryKey(1n), groupEntryKey(1, 1n, large)];
-  expect([...keys, ...others].map(shifted).map((key) => entryKeyIndex(key) ?? readGroupKey(key))).toEqual([
-    large,
-    { kind: "entry", sequence: 3, groupId: large, index: 5n },
+  const others = [entryKey(9n, 4), groupEntryKey(9, 1n, large, 4)];
+  expect([...keys, ...others].map(shifted).map((key) => readEntryKey(key) ?? readGroupKey(key))).toEqual([
+    { index: large, count: 1 },
+    { kind: "entry", sequence: 3, groupId: large, index: 5n, count: 1 },
     { kind: "record", groupId: large, name: "/raft/state" },
-    1n,
-    { kind: "entry", sequence: 1, groupId: 1n, index: large },
+    { index: 9n, count: 4 },
+    { kind: "entry", sequence: 9, groupId: 1n, index: large, count: 4 },
   ]);
 });
 
 test.each([
   ["an entry key with an extra byte", Buffer.concat([entryKey(5n), Buffer.of(0)])],
+  ["an entry key with a count of one", Buffer.concat([entryKey(5n), Buffer.of(0, 1)])],
   ["a truncated entry key", entryKey(5n).subarray(0, -1)],
   ["an entry key with a wrong prefix", entryKey(5n).fill("-", 11, 12)],
   ["a group entry key with an extra byte", Buffer.concat([groupEntryKey(1, 7n, 5n), Buffer.of(0)])],
@@ -109,6 +146,6 @@ test.each([
   ["a group entry key with an unsafe sequence number", groupEntryKey(2 ** 53, 7n, 5n)],
   ["a group record key without a name", groupRecordKey(7n, GROUP_RECORD_KEYS.state).subarray(0, 9)],
 ])("does not parse %s", (_, key) => {
-  expect(entryKeyIndex(key)).toBeUndefined();
+  expect(readEntryKey(key)).toBeUndefined();
   expect(readGroupKey(key)).toBeUndefined();
 });

@@ -1,0 +1,32 @@
+// The format of the log's file, and the version that names it. A program refuses a version that it does not know.
+
+export interface LogFormat {
+  /** Whether the file may hold groups other than group 0. */
+  readonly hasGroups: boolean;
+  /** Whether a record may hold several entries, and a batch may rely on its receipt instead of a second flush. */
+  readonly hasRuns: boolean;
+}
+
+/** The formats of version 1, 2 and so on. */
+const FORMATS: readonly LogFormat[] = [
+  { hasGroups: false, hasRuns: false },
+  { hasGroups: true, hasRuns: false },
+  { hasGroups: false, hasRuns: true },
+  { hasGroups: true, hasRuns: true },
+];
+
+export const NEWEST_LOG_FORMAT: number = FORMATS.length;
+
+export function versionOf({ hasGroups, hasRuns }: LogFormat): bigint {
+  return BigInt(1 + FORMATS.findIndex((each) => each.hasGroups === hasGroups && each.hasRuns === hasRuns));
+}
+
+/** Returns undefined if this program cannot read a log of this version. */
+export function formatOf(version: bigint): LogFormat | undefined {
+  return FORMATS[Number(version) - 1];
+}
+
+/** Says why this program cannot read a log of this version. */
+export function unknownFormat(version: bigint): string {
+  return `the log has format version ${version}, this program reads versions 1 to ${NEWEST_LOG_FORMAT}`;
+}

@@ -1,0 +1,54 @@
+// The puts and deletions of one commit of the log. A commit and its receipt both come from this list, so neither can omit a put.
+
+import type { LogDatabase } from "../../../gen/records/raft_pb.js";
+
+export interface StoredItem {
+  readonly key: Buffer;
+  readonly value: Buffer;
+}
+
+export interface Put extends StoredItem {
+  readonly database: LogDatabase;
+  /** Whether the key is above all others of its database. A receipt lists a sequence of such puts by its two ends. */
+  readonly isAppended?: boolean | undefined;
+}
+
+export interface Removal {
+  readonly database: LogDatabase;
+  readonly key: Buffer;
+}
+
+/** The deletions take effect before the puts. The buffers must not change until the commit has ended. */
+export class WriteSet {
+  readonly puts: Put[] = [];
+  readonly removals: Removal[] = [];
+  #fitsReceipt = true;
+
+  get isEmpty(): boolean {
+    return this.puts.length === 0 && this.removals.length === 0;
+  }
+
+  /** Whether the puts alone restore this commit, because a receipt lists no deletions. */
+  get fitsReceipt(): boolean {
+    return this.#fitsReceipt;
+  }
+
+  put(database: LogDatabase, key: Buffer, value: Buffer): void {
+    this.puts.push({ database, key, value, isAppended: false });
+  }
+
+  /** Puts a key that is above all others of the database. */
+  append(database: LogDatabase, key: Buffer, value: Buffer): void {
+    this.puts.push({ database, key, value, isAppended: true });
+  }
+
+  remove(database: LogDatabase, key: Buffer): void {
+    this.#fitsReceipt = false;
+    this.removals.push({ database, key });
+  }
+
+  /** Deletes dead entries. A power cut may undo that, because the next start recognizes them again. */
+  discard(database: LogDatabase, key: Buffer): void {
+    this.removals.push({ database, key });
+  }
+}

@@ -1,0 +1,91 @@
+// A node keeps the format of the log that the last release reads, until every member of its cluster reads the newest one.
+
+import { once } from "node:events";
+import { createServer, type Http2Session } from "node:http2";
+import { create } from "@bufbuild/protobuf";
+import { connectNodeAdapter } from "@connectrpc/connect-node";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { MetricsResponseSchema, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
+import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
+import type { Routes } from "../../../src/rpc/calls/routing.js";
+import { addressesFor, quickOptions, startHost, startWords, type TestAddress } from "../../support/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
+
+const PATIENT = { timeout: 30_000 };
+
+async function versionIn(dataDir: string): Promise<bigint | undefined> {
+  const inspector = await LogInspector.open(dataDir);
+  await inspector.close();
+  return inspector.records.formatVersion;
+}
+
+/** Serves only these routes at a member's address, until the test ends. */
+async function serveAt({ address }: TestAddress, routes: Routes): Promise<void> {
+  const [host, port] = address.split(":");
+  const server = createServer(connectNodeAdapter({ routes }));
+  const sessions = new Set<Http2Session>();
+  server.on("session", (session) => sessions.add(session));
+  await once(server.listen(Number(port), host), "listening");
+  onTestFinished(() => {
+    server.close();
+    for (const session of sessions) session.destroy();
+  });
+}
+
+type Start = (at: TestAddress, members: readonly TestAddress[], dataDir: string) => Promise<unknown>;
+
+const startEmbedded: Start = (at, members, dataDir) => startWords(at, { ...quickOptions(members), dataDir });
+
+const startWithGroup: Start = async (at, members, dataDir) => {
+  const group = () => ({ stateMachine: async () => new TextStateMachine() });
+  const host = await startHost(at, { dataDir, group, logger: SILENT });
+  await host.createGroup({ id: 7n, members });
+};
+
+describe.each([
+  { kind: "one group", start: startEmbedded, before: 1n, after: 3n },
+  { kind: "many groups", start: startWithGroup, before: 2n, after: 4n },
+])("a node with $kind", ({ start, before, after }) => {
+  test("enables the newest format once all members have started", async () => {
+    const members = await addressesFor(2);
+    const folders = await Promise.all(
+      members.map(async (at) => {
+        const dataDir = temporaryFolder();
+        await start(at, members, dataDir);
+        return dataDir;
+      }),
+    );
+    await expect.poll(() => Promise.all(folders.map(versionIn)), PATIENT).toEqual([after, after]);
+  });
+
+  test("keeps its format while a member runs the last release", async () => {
+    const [own, other] = await addressesFor(2);
+    const report = create(MetricsResponseSchema, { id: other.id });
+    const metrics = vi.fn(() => report);
+    await serveAt(other, (router) => void router.rpc(RaftMetricsService.method.metrics, metrics));
+    const dataDir = temporaryFolder();
+    await start(own, [own, other], dataDir);
+    await expect.poll(() => metrics.mock.calls.length, PATIENT).toBeGreaterThan(2);
+    expect(await versionIn(dataDir)).toBe(before);
+    report.logFormat = 4;
+    await expect.poll(() => versionIn(dataDir), PATIENT).toBe(after);
+  });
+});
+
+test("a member of another implementation does not keep the old format in use", async () => {
+  const [own, other] = await addressesFor(2);
+  await serveAt(other, () => {});
+  const dataDir = temporaryFolder();
+  await startEmbedded(own, [own, other], dataDir);
+  await expect.poll(() => versionIn(dataDir), PATIENT).toBe(3n);
+});
+
+test("a node that waits to be added keeps the format of the last release", async () => {
+  const [own] = await addressesFor(1);
+  const dataDir = temporaryFolder();
+  const node = await startWords(own, { dataDir, logger: SILENT });
+  await node.close();
+  expect(await versionIn(dataDir)).toBe(1n);
+});
