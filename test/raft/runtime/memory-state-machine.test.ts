@@ -199,6 +199,20 @@ test.each([3_000, 20_000])("a command of %d bytes keeps no other memory alive", 
   expect(command?.buffer.byteLength).toBe(bytes);
 });
 
+test("small commands that a state keeps stay intact, and cannot be transferred with each other", () => {
+  const kept: Buffer[] = [];
+  const machine = new MemoryStateMachine({ ...blank(), apply: (command) => void kept.push(command) });
+  const given = Array.from({ length: 200 }, (_, at) => Buffer.alloc(1 + 7 * at, at));
+  const results = machine.apply(
+    given.map((data, at) => ({ index: BigInt(at + 1), term: 1n, data })),
+    200n,
+  );
+  for (const shared of [kept[0], results[0]])
+    expect(() => structuredClone(shared, { transfer: [shared?.buffer as ArrayBuffer] })).toThrow();
+  expect(Buffer.concat(kept).equals(Buffer.concat(given))).toBe(true);
+  expect(kept.filter(({ byteOffset }) => byteOffset % 8 !== 0)).toEqual([]);
+});
+
 test("a state is given a copy of a query", async () => {
   const query = Uint8Array.of(1, 2);
   const machine = new MemoryStateMachine({ ...blank(), query: (given) => given.reverse() });
