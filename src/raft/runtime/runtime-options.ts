@@ -40,6 +40,8 @@ export interface RuntimeOptions extends RaftNodeOptions {
    * processes with many groups. A group does not sleep if a member lacks this option. Default: the group never sleeps.
    */
   readonly liveness?: PeerLiveness | undefined;
+  /** Returns how many groups the process runs, which share the room for longer logs. Default: one. */
+  readonly groupCount?: (() => number) | undefined;
   /** Traces each proposal. `embedRaftNode` connects it to OpenTelemetry. Default: none. */
   readonly traceProposal?: TraceProposal | undefined;
   /** Default: the recorded addresses are trusted. */

@@ -12,6 +12,10 @@ export class GroupTotals {
   readonly #open = new Set<CountingNode>();
   #closed = new NodeMetrics().view();
 
+  get openCount(): number {
+    return this.#open.size;
+  }
+
   add(node: CountingNode): void {
     this.#open.add(node);
   }
