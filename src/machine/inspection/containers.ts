@@ -59,7 +59,8 @@ export function containerOf(value: unknown): Container | undefined {
 function tableContainer(table: RecordTable): Container {
   return {
     *children(start) {
-      for (const [key, value] of table.range(start === "" ? {} : { start: parseTableKey(start) })) {
+      const bounds = start === "" ? {} : { start: parseTableKey(start) };
+      for (const [key, value] of RecordTable.browse(table, bounds)) {
         const text = keyText(key);
         yield { key: text, cursor: text, value };
       }

@@ -1,7 +1,7 @@
 // Finds the key of a table that a person means. Tables do not record the type of their keys, and people type `7` for "7" and 7n.
 
 import { parseKey } from "../tables/key-text.js";
-import type { RecordTable } from "../tables/table.js";
+import { RecordTable } from "../tables/table.js";
 import { encodeKey } from "../tables/table-keys.js";
 
 export interface KeySearch {
@@ -26,7 +26,7 @@ export function searchKey(table: RecordTable, text: string): KeySearch {
     findTuple(table, [], elements) ??
     whole.map((element) => [element]).find((key) => exists(table, key));
   if (found !== undefined) return { start: found, isFound: true };
-  const [[sample] = []] = table.range({ limit: 1 });
+  const [[sample] = []] = RecordTable.browse(table);
   const typed = Array.isArray(sample)
     ? elements.map((element, at) => withTypeOf(sample[at], element))
     : withTypeOf(sample, trimmed);
@@ -75,5 +75,7 @@ function isKey(value: unknown): boolean {
 /** A tuple also matches the keys that begin with its elements. */
 function exists(table: RecordTable, key: unknown): boolean {
   if (!isKey(key)) return false;
-  return Array.isArray(key) ? [...table.range({ prefix: key, limit: 1 })].length > 0 : table.has(key);
+  if (!Array.isArray(key)) return table.has(key);
+  const [first] = RecordTable.browse(table, { prefix: key });
+  return first !== undefined;
 }

@@ -35,6 +35,7 @@ test.each([
   [BIGINTS, "237n", "237n", false],
   [BIGINTS, "9223372036854775809", "9223372036854775809n", false],
   [BIGINTS, "6", "237n", true],
+  [BIGINTS, '"6"', undefined, true],
   [BIGINTS, "9".repeat(30), "5n", true],
   [BIGINTS, "{}", undefined, true],
   [TUPLES, "topic-3", '["topic-3",1n]', false],
@@ -61,4 +62,17 @@ test.each([
   for (const key of keys) await commands.put(key);
   const page = await readState(stateMachine, { path: ["rows"], start, limit: 1, search: true });
   expect([page.rows[0]?.key, page.noSuchKey]).toEqual([first, noSuchKey]);
+});
+
+test("the pages of a table list each key once, whatever the types of its keys", async () => {
+  const { stateMachine, commands } = await standalone(machine);
+  for (const key of [7, 7n, "a", ["a"], ["a", 1], ["b", 1], ["b", "c", 1]]) await commands.put(key);
+  const keys: string[] = [];
+  let start = "";
+  do {
+    const page = await readState(stateMachine, { path: ["rows"], start, limit: 1 });
+    keys.push(...page.rows.map(({ key }) => key));
+    start = page.next;
+  } while (start !== "");
+  expect(keys).toEqual(["7", "7n", "a", '["a"]', '["a",1]', '["b",1]', '["b","c",1]']);
 });
