@@ -1,23 +1,11 @@
 // How the test cluster and the simulator create and inspect a user's state machine.
 
-import type { NodeId } from "../../raft/core/types.js";
 import { MemoryStateMachine } from "../../raft/runtime/memory-state-machine.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { MachineContext } from "./machine-context.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";
-
-/** The argument of a function that creates a state machine for a test. */
-export interface MachineContext {
-  readonly id: NodeId;
-  /**
-   * The path of a real folder for the machine's files, which the machine must create. After a crash, it has what `kill -9` would
-   * leave. It is deleted when the cluster is closed.
-   */
-  readonly dir: string;
-  /** Stands in for the node's disk without files: it is empty at the first start, and keeps its entries across crashes. */
-  readonly storage: Map<string, Uint8Array>;
-}
 
 /** Creates a new state machine for every start of every node. */
 export type MachineFactory<M extends StateMachine = StateMachine> = (

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { NodeId } from "../../raft/core/types.js";
 import { fillFolder, type Image, readImage } from "../state-machine/folder-images.js";
-import type { MachineContext } from "./machine-driver.js";
+import type { MachineContext } from "./machine-context.js";
 
 export class MachineFolder {
   #root: string | undefined;

@@ -17,7 +17,7 @@ import * as shards from "../../../examples/database/shards.js";
 import * as softDelete from "../../../examples/database/soft-delete.js";
 import { defineDatabase, type Machine, table } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { MachineContext } from "../../../src/testing/cluster/machine-driver.js";
+import type { MachineContext } from "../../../src/testing/cluster/machine-context.js";
 import { TestCluster } from "../../../src/testing/cluster/test-cluster.js";
 import { typedDriver } from "../../../src/testing/cluster/typed-driver.js";
 import { testCluster } from "../../../src/testing.js";

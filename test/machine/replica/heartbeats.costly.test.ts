@@ -162,8 +162,9 @@ test("a heartbeat counts whether its key is a number, a bigint or their digits",
     await cluster.tick(5);
   }
   expect([...sessions]).toEqual([1n, 2, "3"]);
-  // @ts-expect-error JavaScript can pass a field that does not exist.
-  expect(() => tracker.record(undefined)).toThrow("must be a string, a number or a bigint");
+  expect(() => Reflect.apply(tracker.record, tracker, [undefined])).toThrow(
+    "must be a string, a number or a bigint",
+  );
 });
 
 test("only the leader accepts a heartbeat, also before its task has started", async () => {

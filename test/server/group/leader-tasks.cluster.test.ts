@@ -49,6 +49,7 @@ test("every call with an aborted signal lets the event loop turn before it ends"
     hold: () => replica.leases.workers.hold("a", 1n, { signal }),
     renew: () => replica.leases.workers.renew("a", 1n, { signal }),
     whileHeld: () => replica.leases.workers.whileHeld("a", 1n, () => {}, { signal }),
+    require: () => replica.formats.require(2 ** 31),
     propose: () => node.propose(Buffer.from("a"), { signal }),
     readIndex: () => node.readIndex({ signal }),
     takeSnapshot: () => node.takeSnapshot({ signal }),

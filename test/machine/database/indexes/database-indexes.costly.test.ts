@@ -1,7 +1,7 @@
 import { test } from "vitest";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
-import type { MachineContext } from "../../../../src/testing/cluster/machine-driver.js";
+import type { MachineContext } from "../../../../src/testing/cluster/machine-context.js";
 import { TestCluster } from "../../../../src/testing/cluster/test-cluster.js";
 import { typedDriver } from "../../../../src/testing/cluster/typed-driver.js";
 import { checkIndexes, NODE_LIMITS } from "./index-scenario.js";
