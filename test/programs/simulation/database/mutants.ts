@@ -133,8 +133,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "index read while it is built",
     why: "a handler sees a part of the rows",
-    find: 'if (index?.state !== "ready") throw unfinishedIndex(this.name,',
-    replace: "if (index === undefined) throw unfinishedIndex(this.name,",
+    find: 'index?.state === "ready" && (!isGapless ||',
+    replace: "index !== undefined && (true ||",
   },
 ];
 
