@@ -2,17 +2,17 @@
 // replicates commands, and `MoveIn` leads a state from the second to the first.
 
 import type { LogIndex } from "../raft/core/types.js";
+import type { CommandEffects } from "../raft/runtime/ports/machine-hooks.js";
 import type { Command, CommandFormats, StateMachine } from "../raft/runtime/ports/state-machine.js";
 import type { Clock } from "../util/clock.js";
 import type { Logger } from "../util/logger.js";
-import type { ReplayCheck } from "./command-machines/replay-check.js";
 import type { MachineEntry } from "./ledger/entry-format.js";
 import type { Machine } from "./machine.js";
 import type { CommandMetrics } from "./metrics/command-metrics.js";
 import type { Snapshot } from "./program/program-record.js";
 import type { NodeLink } from "./sending/command-request.js";
 import type { EngineBinding } from "./sending/engine-binding.js";
-import type { StateBackend } from "./state/backend.js";
+import type { SaveGuard, StateBackend } from "./state/backend.js";
 
 export type SliceClock = Pick<Clock, "nowMs" | "soon">;
 
@@ -57,6 +57,6 @@ export interface EngineStatus {
   readonly isMigrating: boolean;
   readonly migrationFailure: Error | undefined;
   readonly hadUndeclaredNames: boolean;
-  readonly effects: ReplayCheck;
+  readonly effects: CommandEffects & SaveGuard;
   readonly needsSnapshot: Promise<void>;
 }

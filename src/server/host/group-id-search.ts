@@ -1,20 +1,13 @@
 // Asks the known nodes whether a group id is in use, before a split takes it.
 
-import type { ProbeGroupResponse } from "../../gen/service_pb.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { roleOf } from "../group-zero.js";
+import type { GroupIdSearch } from "./groups/split.js";
 import { CALL, callEach, type PlacementParts } from "./place-group.js";
 
 type Parts = Omit<PlacementParts<StateMachine>, "groups">;
-
-export interface GroupIdSearch {
-  /** The responses of the nodes that have or had a replica with the id. */
-  readonly found: readonly ProbeGroupResponse[];
-  /** Why other nodes have not responded. */
-  readonly problems: readonly string[];
-}
 
 /** Asks the other nodes. It never rejects. */
 export async function searchGroupId({ host, directory }: Parts, group: GroupId): Promise<GroupIdSearch> {

@@ -291,6 +291,16 @@ test.each<[unknown, string]>([
   },
 );
 
+test("a lone tuple bound needs its prefix, except in a handler of an earlier format", async () => {
+  const options = { start: ["ada", 1] };
+  const current = await standalone(machine);
+  await expect(current.commands.count(Object({ options }))).rejects.toThrow("but no prefix");
+  expect(await current.commands.count(Object({ options: { ...options, prefix: [] } }))).toBe(0);
+  const earlier = await standalone(machine, { format: 7 });
+  expect(await earlier.commands.count(Object({ options }))).toBe(0);
+  await expect(earlier.queries.range(Object(options))).rejects.toThrow("but no prefix");
+});
+
 test("a handler cannot delete up to an undefined bound, except in an earlier format", async () => {
   const { commands, queries } = await standalone(machine);
   await commands.fill(3);

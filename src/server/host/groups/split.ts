@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
+import type { ProbeGroupResponse } from "../../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import {
   bootstrapIdOf,
@@ -19,8 +20,14 @@ import type { StartedNode } from "../../group/start-node.js";
 import { roleOf } from "../../group-zero.js";
 import { groupFolder } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
-import type { GroupIdSearch } from "../group-id-search.js";
 import type { HostedGroups } from "./hosted-groups.js";
+
+export interface GroupIdSearch {
+  /** The responses of the nodes that have or had a replica with the id. */
+  readonly found: readonly ProbeGroupResponse[];
+  /** Why other nodes have not responded. */
+  readonly problems: readonly string[];
+}
 
 export interface Split {
   readonly parent: GroupId;
