@@ -212,6 +212,8 @@ describe("entry sizes", () => {
     { what: "with small numbers", entry: newNormalEntry(1n, 127n) },
     { what: "with medium numbers", entry: newNormalEntry(128n, 16_383n) },
     { what: "with large numbers", entry: newNormalEntry(16_384n, 2n ** 40n) },
+    { what: "around a fourth byte", entry: newNormalEntry(2n ** 21n - 1n, 2n ** 21n) },
+    { what: "around a fifth byte", entry: newNormalEntry(2n ** 28n - 1n, 2n ** 28n) },
     { what: "with data", entry: newNormalEntry(1n, 1n, filled(100)) },
     { what: "with large data and a context", entry: newNormalEntry(1n, 1n, filled(200), filled(130)) },
     {
