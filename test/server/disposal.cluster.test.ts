@@ -1,11 +1,22 @@
 // Anything opened with `using` is closed at the end of its block and leaves nothing open.
 
+import { createClient, type Transport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { startCounter } from "../../examples/counter.js";
-import { PlacementClient, startPlacementCenter, startRaftHost } from "../../src/index.js";
+import { clusterTransport, connectDatabase } from "../../src/client.js";
+import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import {
+  defineDatabase,
+  PlacementClient,
+  startPlacementCenter,
+  startRaftHost,
+  table,
+} from "../../src/index.js";
+import { LmdbStorage, listenHttp1, listenHttp2 } from "../../src/runtime.js";
 import { MemoryPlacementCenter } from "../../src/store/memory-center.js";
-import { addressesFor } from "../support/nodes.js";
+import { addressesFor, startCluster, type TestAddress } from "../support/nodes.js";
 import { openFiles } from "../support/open-files.js";
+import { portOf } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 
@@ -90,4 +101,40 @@ test("close ends a lease, a lock, a placement center and a node", async () => {
   await center.node.close();
   await center.close();
   expect(center.node.status().state).toBe("stopped");
+});
+
+test("disposal closes a log, listeners and transports", async () => {
+  const dir = temporaryFolder();
+  const [first, second] = await addressesFor(2);
+  const at = ({ address }: TestAddress) => ({ host: "127.0.0.1", port: portOf(address), routes() {} });
+  async function use(): Promise<Transport> {
+    await using _log = await LmdbStorage.open({ dir, clusterId: "disposal", nodeId: 1n });
+    await using _http2 = await listenHttp2(at(first));
+    await using _http1 = await listenHttp1(at(second));
+    await using transport = clusterTransport({ endpoints: first.address });
+    return transport;
+  }
+  await use();
+  // The folder and the ports are free again.
+  await expect(createClient(RaftMetricsService, await use()).metrics({})).rejects.toThrow("closed");
+  expect(openFiles(dir)).toEqual([]);
+});
+
+test("disposal ends a view and a database client", async () => {
+  const machine = defineDatabase({
+    tables: { notes: table<string, string>() },
+    commands: {},
+    views: { all: () => ({ notes: {} }) },
+  });
+  const { endpoints } = await startCluster(1, { machine, expose: { views: { all: {} } } });
+  const db = connectDatabase<typeof machine>({ endpoints, deadlineMs: 60_000 });
+  const view = await db.views.all();
+  {
+    await using _view = view;
+  }
+  await expect(view.sync()).rejects.toThrow();
+  {
+    await using _db = db;
+  }
+  await expect(db.views.all()).rejects.toThrow("closed");
 });

@@ -19,7 +19,7 @@ export interface ClusterTransportOptions
 }
 
 /** A Connect transport to a whole cluster. */
-export interface ClusterTransport extends Transport {
+export interface ClusterTransport extends Transport, Disposable {
   /** Cancels the calls in flight and closes the connections. An idle transport does not keep the process alive. */
   close(): void;
   /** @internal Like `unary`, but cheaper, for a request that nobody changes and that needs no idempotency key in a header. */

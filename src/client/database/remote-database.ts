@@ -37,7 +37,8 @@ import { RemoteViewSource } from "./remote-view.js";
  * queries and views take what their schemas accept, and its changes respect `rowsOnly`.
  */
 export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = unknown>
-  extends ViewsMember<M, RemoteViews<M, Expose>>,
+  extends Disposable,
+    ViewsMember<M, RemoteViews<M, Expose>>,
     LeasesMember<M> {
   /** One function for each command, as on a replica. The nodes must list it in `expose.commands`. */
   readonly commands: {
@@ -129,6 +130,7 @@ export function remoteDatabase(transport: ClusterTransport, options: ClusterTran
     leases: leaseTables(calls),
     changes: (limits: ChangesOptions = {}) => remoteFeed(calls, limits),
     close: () => calls.close(),
+    [Symbol.dispose]: () => calls.close(),
   };
 }
 
