@@ -6,13 +6,12 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { memberIds } from "../../raft/runtime/membership/membership.js";
 import type { CommandFormats, FormatProposer, StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
-import { FirstUse, formatsLacking } from "../../server/services/first-use.js";
+import { FirstUse, type FirstUseOptions, formatsLacking } from "../../server/services/first-use.js";
 import type { MemberFormat } from "../../server/services/format-readers.js";
 import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { rejectingLater } from "../../util/next-turn.js";
 import { messageOf } from "../../util/thrown.js";
-import type { NodeProcess } from "./node-process.js";
 import type { World } from "./world.js";
 
 const MIGRATION_TICKS = 3;
@@ -57,9 +56,14 @@ export function runUpgradeGate(
   clock.every(world.tickIntervalMs, () => void check());
 }
 
+interface RequiringProcess extends Pick<FirstUseOptions, "client" | "logger"> {
+  readonly world: World;
+  readonly clock: Clock;
+}
+
 /** Returns the `formats.require` of a node with a user's machine. A member that has crashed does not respond, as in production. */
 export function formatRequirer(
-  { world, client, clock, logger }: NodeProcess,
+  { world, client, clock, logger }: RequiringProcess,
   node: RaftNode,
   stateMachine: StateMachine,
 ): (format: number) => Promise<void> {
