@@ -26,7 +26,7 @@ import { inBatches } from "../records.js";
 import type { NodeLink } from "../sending/command-request.js";
 import type { StateBackend } from "../state/backend.js";
 import { openTables } from "../tables/table.js";
-import { MOVE_IN, MoveInGate } from "./gate.js";
+import { MoveInGate } from "./gate.js";
 import { MoveInSubmitter } from "./move-in-submitter.js";
 import { discardPreviousLog } from "./previous-log.js";
 
@@ -139,12 +139,12 @@ export class MoveIn implements Engine {
     return this.previous.close();
   }
 
-  /** Returns the entry that makes the state a database without a migration, if that is possible. */
-  #shortcut({ migrate }: Machine, leader: FormatProposer): Uint8Array | undefined {
+  /** Proposes the entry that makes the state a database without a migration, if that is possible. */
+  #shortcut({ migrate }: Machine, leader: FormatProposer): Promise<unknown> | undefined {
     // Commands need not wait: those behind the entry have no effect, and are sent to the database again.
-    if (migrate === undefined) return MOVE_IN;
+    if (migrate === undefined) return this.#gate.moveIn(leader);
     return leader.hasMemberWithoutPrevious === true && this.backend.ledger.isBlank
-      ? encodeBeginning()
+      ? leader.propose(encodeBeginning())
       : undefined;
   }
 

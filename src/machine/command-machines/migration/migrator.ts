@@ -47,8 +47,8 @@ export class Migrator implements CommandFormats {
   progress = 0;
   /** Why the last migration that this node tried as the leader has failed. */
   failure: Error | undefined;
-  /** Returns an entry that leads to a definition without running a migration, if there is one. */
-  shortcut: ((target: Machine, leader: FormatProposer) => Uint8Array | undefined) | undefined;
+  /** Proposes an entry that leads to a definition without running a migration, if there is one. */
+  shortcut: ((target: Machine, leader: FormatProposer) => Promise<unknown> | undefined) | undefined;
   #retryAtMs = 0;
   #isHoldingCommands = false;
   #isApplying = false;
@@ -85,9 +85,9 @@ export class Migrator implements CommandFormats {
       const target = this.context.machine.after(definition);
       if (version > definition.version && version < target.since)
         throw new RaftNodeError("proposalDropped", "a member runs a later version of `previous`");
-      const entry = version <= definition.version ? this.allow(version) : this.shortcut?.(target, leader);
-      if (entry !== undefined) await leader.propose(entry);
-      else await emptyContext().runInAsyncScope(() => this.#lead(target, leader));
+      const proposal =
+        version <= definition.version ? leader.propose(this.allow(version)) : this.shortcut?.(target, leader);
+      await (proposal ?? emptyContext().runInAsyncScope(() => this.#lead(target, leader)));
     }
   }
 
