@@ -88,6 +88,8 @@ const FORMATS = [
       "checkedIds",
       // A handler or a migration fails on a lone tuple bound without a prefix.
       "prefixedBounds",
+      // Idempotency keys go on ageing after a clock that was far ahead has been corrected.
+      "correctedClock",
     ],
   },
 ] as const;

@@ -3,6 +3,7 @@ import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { type MemberAddress, MemberAddressSchema } from "../../src/gen/records/raft_pb.js";
+import { formatWith } from "../../src/machine/formats.js";
 import {
   type CommandContext,
   defineDatabase,
@@ -264,6 +265,26 @@ describe.each(LIST_KINDS)("in %s", (_, define) => {
       await commands.context();
     }
     expect(await commands.context(undefined, { idempotencyKey: "k" })).toEqual(first);
+  });
+
+  test("a key ages by the elapsed time, although a clock is a year ahead now and then", async () => {
+    const { commands, world } = await standalone(machine);
+    world.format = formatWith("correctedClock");
+    const sendAt = (timeMs: number, idempotencyKey?: string) => {
+      world.timeMs = timeMs;
+      return commands.context(undefined, { idempotencyKey });
+    };
+    await sendAt(NOW + 365 * DAY);
+    const first = await sendAt(NOW, "k");
+    const stepMs = 4 * 60_000;
+    for (let step = 1; step <= 350; step += 1) {
+      await sendAt(NOW + step * stepMs);
+      if (step % 2 === 0) await sendAt(NOW + 365 * DAY + step * stepMs);
+      await sendAt(NOW + step * stepMs);
+    }
+    expect(await sendAt(NOW + 350 * stepMs, "k")).toEqual(first);
+    for (let step = 351; step <= 361; step += 1) await sendAt(NOW + step * stepMs);
+    expect(await sendAt(NOW + 361 * stepMs, "k")).not.toEqual(first);
   });
 
   test("a retry with an idempotency key matches whatever its encoding, and other input does not", async () => {
