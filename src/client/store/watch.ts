@@ -155,8 +155,8 @@ export async function* watchKeys(
     position.requireCluster(failure);
     failures.add(failure, endpoints);
     retry = { failedMs: performance.now(), waitMs: failures.waitMs(endpoints, nodes.random) };
-    // An attempt can fail without any I/O, and before its backoff.
-    await delay(systemClock, 0, signal);
+    // The backoff is part of the queue's task, which a failure may have kept from running.
+    if (!stream.hasStarted) await delay(systemClock, retry.waitMs, signal);
   }
 }
 
@@ -288,6 +288,10 @@ class WatchStream {
 
   get signal(): AbortSignal {
     return this.#controller.signal;
+  }
+
+  get hasStarted(): boolean {
+    return this.#cancelTimer !== undefined;
   }
 
   /** Starts the timeout for the node's next response. */
