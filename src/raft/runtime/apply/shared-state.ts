@@ -22,8 +22,8 @@ interface Family {
 const MAX_CHECKS = 100;
 const OPTIONS_OF_A_STATE: readonly string[] = ["isWatched", "commandFormats"];
 const SHARED =
-  "several nodes or groups share one state, in a variable outside their functions: make it a field of the object that you give to " +
-  "MemoryStateMachine, as in { brokers: [], apply(command) { this.brokers.push(…) } }";
+  "several nodes or groups share one state, in a variable outside their functions: make it a field of a class, " +
+  "as in `() => new MemoryStateMachine(new State())`";
 
 const families = new Map<string, Family>();
 
