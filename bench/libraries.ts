@@ -14,11 +14,17 @@ import { bareFsync } from "./node/yardsticks.js";
 import { projectRoot, requireBuild } from "./placement/nodes.js";
 import { cpuSecondsOf, memoryOf } from "./process-usage.js";
 import { type Benchmark, byPosition, median, type Params, type Report } from "./report.js";
+import { mountSlowDisk } from "./slow-disk.js";
 
 const PEERS = ["hashicorp-bolt", "hashicorp-wal", "dragonboat"];
 const OURS = "raft-node";
 const MIB = 1024 * 1024;
-const WARM_UP = { load: { inFlight: 16, bytes: 256 }, ms: 4_000 };
+/** V8 optimizes code by how often it has run, so a warm-up counts writes. A single caller makes a batch of each. */
+const WARM_UPS = [
+  { load: { inFlight: 1, bytes: 256 }, writes: 2_000 },
+  { load: { inFlight: 16, bytes: 256 }, writes: 10_000 },
+] as const;
+const MAX_WARM_UP_SECONDS = 30;
 /** Lets a cluster finish the work of its turn before the next one begins. */
 const REST_MS = 200;
 
@@ -54,6 +60,13 @@ interface Library {
   readonly options: ClusterOptions;
 }
 
+interface Schedule {
+  readonly workloads: readonly LoadSettings[];
+  readonly turns: number;
+  /** The duration of one turn. */
+  readonly seconds: number;
+}
+
 /** The clusters by the name of their library. */
 type Clusters = ReadonlyMap<string, BenchCluster>;
 
@@ -66,23 +79,43 @@ export const libraries: Benchmark = {
   },
   lists: {
     loads: byPosition(WORKLOADS.map((load) => `${nameOf(load)} × ${load.inFlight}`)),
+    "flush-ms": { text: "the time of a flush on each disk; 0 is this machine's own disk", default: [0, 2] },
   },
-  async run(report, note, { seconds = 0, turns = 0, failovers = 0 }, { loads = [] }) {
+  async run(
+    report,
+    note,
+    { seconds = 0, turns = 0, failovers = 0 },
+    { loads = [], "flush-ms": flushTimes = [] },
+  ) {
     const workloads = WORKLOADS.filter((_, at) => loads.includes(at + 1));
     const dir = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
     try {
       const all = [await buildOurs(dir), ...(await buildPeers(dir, note))];
       report("load-average-before", loadavg()[0] ?? Number.NaN, "");
-      await bareFsync(report);
-      if (turns > 0 && workloads.length > 0) {
-        await withClusters(all, async (clusters) => {
-          await reportIdleMemory(clusters, report);
-          await inTurns(clusters, 1, (cluster) => takeTurn(cluster, WARM_UP.load, WARM_UP.ms));
-          for (const load of workloads) {
-            const results = await inTurns(clusters, turns, (one) => takeTurn(one, load, 1_000 * seconds));
-            reportTurns(report, load, results);
-          }
+      const compareOn = async (disk: string, diskReport: Report): Promise<void> => {
+        await bareFsync(diskReport, disk);
+        if (turns === 0 || workloads.length === 0) return;
+        const placed = all.map(({ name, options }) => ({ name, options: { ...options, disk } }));
+        await withClusters(placed, (clusters) =>
+          compareLoads(clusters, { workloads, turns, seconds }, diskReport),
+        );
+      };
+      for (const flushMs of flushTimes) {
+        if (flushMs === 0) {
+          await compareOn(tmpdir(), report);
+          continue;
+        }
+        await using disk = await mountSlowDisk(dir, flushMs).catch((error: unknown) => {
+          const [reason] = String(error).split("\n");
+          note(
+            `the slow disk was not measured. It needs a C23 compiler, libfuse3-dev, and the right to mount (${reason})`,
+          );
+          return undefined;
         });
+        if (disk === undefined) continue;
+        await compareOn(disk.dir, (name, value, unit, params) =>
+          report(name, value, unit, { ...params, flushMs }),
+        );
       }
       if (failovers > 0) await compareFailovers(all, failovers, report);
     } finally {
@@ -132,6 +165,30 @@ function withClusters(
   return BenchCluster.with(3, first.options, (cluster) =>
     withClusters(rest, work, new Map([...started, [first.name, cluster]])),
   );
+}
+
+async function compareLoads(
+  clusters: Clusters,
+  { workloads, turns, seconds }: Schedule,
+  report: Report,
+): Promise<void> {
+  await reportIdleMemory(clusters, report);
+  for (const [library, cluster] of clusters) report("warm-up-writes", await warmUp(cluster), "", { library });
+  for (const load of workloads) {
+    const results = await inTurns(clusters, turns, (cluster) => takeTurn(cluster, load, 1_000 * seconds));
+    reportTurns(report, load, results);
+  }
+}
+
+/** Returns the number of writes. */
+async function warmUp(cluster: BenchCluster): Promise<number> {
+  let total = 0;
+  for (const { load, writes } of WARM_UPS) {
+    const goal = total + writes;
+    for (let second = 0; second < MAX_WARM_UP_SECONDS && total < goal; second += 1)
+      total += (await measure(await cluster.leader(), load, 1_000)).ops;
+  }
+  return total;
 }
 
 /** The speed of a machine drifts, so the libraries take short turns. Every second round reverses their order. */

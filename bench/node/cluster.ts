@@ -18,6 +18,8 @@ export interface ClusterOptions {
   readonly durableState?: boolean;
   /** Runs the nodes of another program instead. */
   readonly program?: Program;
+  /** The folder in which the nodes keep their files. Default: the temporary folder of the system. */
+  readonly disk?: string;
 }
 
 export class BenchCluster {
@@ -36,7 +38,7 @@ export class BenchCluster {
     options: ClusterOptions,
     work: (cluster: BenchCluster) => Promise<Result>,
   ): Promise<Result> {
-    const dir = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
+    const dir = await mkdtemp(join(options.disk ?? tmpdir(), "raft-node-bench-"));
     const addresses = await freeAddresses(size + 1);
     const members = addresses.slice(0, size).map((address, at) => ({ id: at + 1, address }));
     const cluster = new BenchCluster(dir, members, addresses.at(-1) ?? "", options);

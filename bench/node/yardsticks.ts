@@ -19,8 +19,8 @@ export async function yardsticks(report: Report): Promise<void> {
   await bareHttp2(report, [1, 64]);
 }
 
-export async function bareFsync(report: Report): Promise<void> {
-  const dir = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
+export async function bareFsync(report: Report, disk = tmpdir()): Promise<void> {
+  const dir = await mkdtemp(join(disk, "raft-node-bench-"));
   const file = await open(join(dir, "file"), "w");
   try {
     const page = new Uint8Array(FSYNC_BYTES).fill(1);
