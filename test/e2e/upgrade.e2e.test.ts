@@ -6,6 +6,8 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { DATABASE_VERSION, formatWith, NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
+import { formatOf } from "../../src/raft/storage/log/records/log-format.js";
+import { LogInspector } from "../../src/raft/storage/tools/inspect-log.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { startProcess } from "../support/processes.js";
@@ -24,9 +26,22 @@ const NEWER_WRITES = [
   ["put", LONG_KEY, "long"],
 ] as const;
 
+const UNKNOWN_LOG_FORMAT = /the log has format version 3, this program reads versions 1 and 2/;
+
+/** A node enables the format some seconds after the last of its peers was upgraded. */
+async function untilLogIsUpgraded(dataDir: string): Promise<void> {
+  const hasRuns = async (): Promise<boolean | undefined> => {
+    const inspector = await LogInspector.open(join(dataDir, "log"));
+    await inspector.close();
+    return formatOf(inspector.records.formatVersion ?? 0n)?.hasRuns;
+  };
+  await expect.poll(hasRuns, { interval: 500 }).toBe(true);
+}
+
 interface Group {
   readonly addresses: readonly string[];
   readonly env: NodeJS.ProcessEnv;
+  folderOf(id: number): string;
   startNode(main: string, id: number): Promise<TestProcess>;
 }
 
@@ -34,11 +49,13 @@ async function groupOfThree(): Promise<Group> {
   const folder = temporaryFolder();
   const addresses = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const members = addresses.map((address, at) => `${at + 1}=${address}`).join(",");
+  const folderOf = (id: number): string => join(folder, String(id));
   return {
     addresses,
     env: { PLACEMENT_ENDPOINTS: addresses.join(",") },
+    folderOf,
     startNode: async (main, id) => {
-      const place = ["--data", join(folder, String(id)), "--listen", addresses[id - 1] ?? ""];
+      const place = ["--data", folderOf(id), "--listen", addresses[id - 1] ?? ""];
       const args = ["start", "--id", String(id), "--cluster-id", "mixed", "--members", members, ...place];
       return startProcess([main, ...args], { cwd: PROJECT_ROOT });
     },
@@ -69,12 +86,12 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
 );
 
 test.skipIf(OLDER_CHECKOUT === undefined)(
-  "the store can be rolled back during and after its upgrade, and its history survives restarts",
+  "the store can be rolled back during its upgrade, also after a kill, but not afterwards, and its history survives restarts",
   async () => {
-    const { addresses, env, startNode } = await groupOfThree();
+    const { addresses, env, folderOf, startNode } = await groupOfThree();
     const nodes = new Map<number, TestProcess>();
-    const restart = async (id: number, main: string) => {
-      nodes.get(id)?.signal("SIGTERM");
+    const restart = async (id: number, main: string, signal: NodeJS.Signals = "SIGTERM") => {
+      nodes.get(id)?.signal(signal);
       await nodes.get(id)?.finished;
       nodes.set(id, await startNode(main, id));
       expect(await run(["doctor", "--wait-ms", "30000"], env)).toMatchObject({ status: 0 });
@@ -88,7 +105,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
       [3, MAIN],
       [2, MAIN],
     ] as const) {
-      await restart(id, main);
+      await restart(id, main, main === OLDER_MAIN ? "SIGKILL" : "SIGTERM");
       await put(`${id}`);
     }
     await run(["leader", "transfer", "3"], env);
@@ -106,14 +123,17 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
     expect(allowed.status, allowed.stderr).toBe(ExitStatus.notFound);
     await put("last");
     expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
-    for (const main of [MAIN, OLDER_MAIN]) {
-      for (const id of [1, 2, 3]) await restart(id, main);
-      for (const endpoint of addresses) {
-        const watch = start(["watch", "--key", "k", "--from-revision", "6", "--count", "1", "-e", endpoint]);
-        expect((await watch.finished).stdout).toContain("last");
-      }
+    for (const id of [1, 2, 3]) await restart(id, MAIN);
+    for (const endpoint of addresses) {
+      const watch = start(["watch", "--key", "k", "--from-revision", "6", "--count", "1", "-e", endpoint]);
+      expect((await watch.finished).stdout).toContain("last");
     }
-    await put("rolled back");
+
+    await untilLogIsUpgraded(folderOf(1));
+    await nodes.get(1)?.stop();
+    const refused = await (await startNode(OLDER_MAIN, 1)).finished;
+    expect(refused.stdout + refused.stderr).toMatch(UNKNOWN_LOG_FORMAT);
+    await restart(1, MAIN);
     expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
   },
 );
@@ -215,6 +235,13 @@ async function payingCluster(isDurable: boolean, firstRelease: Release = "first"
       await retryUntilOk(["leader", "transfer", `${id}`], env);
     }
   };
+  /** The node stays stopped. */
+  const expectRollbackRefused = async (id: number): Promise<void> => {
+    await untilLogIsUpgraded(join(folder, `${id}`));
+    await stop(id);
+    const { stderr } = await spawn(id, OLDER_CHECKOUT, firstRelease, "refused").finished;
+    expect(stderr).toMatch(UNKNOWN_LOG_FORMAT);
+  };
   const statesAfter = (line: string): Promise<{ readonly paid: readonly [string, number][] }[]> =>
     Promise.all(
       [...nodes.values()].map(async (node) => {
@@ -238,16 +265,17 @@ async function payingCluster(isDurable: boolean, firstRelease: Release = "first"
     expect(runs.flatMap(({ stdout }) => stdout.match(/^alarm .*/gm) ?? [])).toEqual([]);
   };
   await Promise.all(members.map(({ id }) => launch(id, OLDER_CHECKOUT)));
-  return { addresses, env, crash, launch, roll, expectPaidOnce };
+  return { addresses, env, crash, launch, roll, expectRollbackRefused, expectPaidOnce };
 }
 
 test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
-  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, rolled back and migrated",
+  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, refuses a late rollback, and is migrated",
   async ({ isDurable }) => {
-    const { roll, expectPaidOnce } = await payingCluster(isDurable);
+    const { roll, expectRollbackRefused, expectPaidOnce } = await payingCluster(isDurable);
     await roll([3], PROJECT_ROOT);
     await roll([3], OLDER_CHECKOUT);
     await roll([3, 2, 1], PROJECT_ROOT);
+    await expectRollbackRefused(1);
     await roll([1, 2, 3], PROJECT_ROOT, "migrated");
     await expectPaidOnce(NEWEST_COMMAND_FORMAT, 2);
   },
@@ -270,19 +298,23 @@ test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
 
     const add = ["member", "add", "4", addresses[3] ?? ""];
     await Promise.all([launch(4, PROJECT_ROOT, "database"), retryUntilOk(add, env)]);
-    await expectPaidOnce(formatWith("database"), DATABASE_VERSION);
+    await expectPaidOnce(formatWith("checkedIds"), DATABASE_VERSION);
   },
 );
 
 test.skipIf(OLDER_CHECKOUT === undefined).each([
-  { kind: "database", release: "database", format: formatWith("database"), version: DATABASE_VERSION },
+  { kind: "database", release: "database", format: formatWith("checkedIds"), version: DATABASE_VERSION },
   { kind: "machine on bytes", release: "bytes", format: undefined, version: undefined },
 ] as const)(
-  "a $kind pays each item once while it is upgraded, and then rolled back",
+  "a $kind pays each item once while half of its upgrade is rolled back after kills, and while it is upgraded for good",
   async ({ release, format, version }) => {
-    const { roll, expectPaidOnce } = await payingCluster(true, release);
+    const { crash, launch, roll, expectRollbackRefused, expectPaidOnce } = await payingCluster(true, release);
+    await roll([1, 2], PROJECT_ROOT);
+    await Promise.all([1, 2].map(crash));
+    await Promise.all([1, 2].map((id) => launch(id, OLDER_CHECKOUT)));
     await roll([1, 2, 3], PROJECT_ROOT);
-    await roll([1, 2, 3], OLDER_CHECKOUT);
+    await expectRollbackRefused(1);
+    await launch(1, PROJECT_ROOT);
     await expectPaidOnce(format, version);
   },
 );
