@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { describe, expect, test } from "vitest";
 import type { GroupLog } from "../../../src/raft/storage/group-log.js";
+import type { GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
 import { type LoadedFile, loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
 import type { LoadedLog } from "../../../src/raft/storage/log/loading/loaded-log.js";
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
@@ -21,28 +22,36 @@ const MUTATIONS = Number(process.env["CORRUPTION_MUTATIONS"] ?? 300);
 const TIMEOUT_MS = 240_000 + 200 * MUTATIONS;
 const SEED = Number(process.env["CORRUPTION_SEED"] ?? 1);
 
-test("a log truncated at any page is rejected or loses nothing", async () => {
-  const dir = await usedFolder();
-  const file = join(dir, "raft.mdb");
-  const whole = `${file}.whole`;
-  await copyFile(file, whole);
-  const pages = statSync(file).size / 4096;
-  for (let keep = 0; keep < pages; keep += 7) {
-    await copyFile(whole, file);
-    await truncate(file, keep * 4096 + (keep % 2) * 100);
-    const outcome = await outcomeOf(file);
-    // Only pages after the last one in use may be missing.
-    if (outcome instanceof StorageFault) expect(["truncated", "corrupt"]).toContain(outcome.code);
-    else expect(summaries(outcome)).toEqual(summaries(await loadLogFile(whole, IDENTITY)));
-  }
-  await truncate(file, 40 * 4096);
-  expect(await outcomeOf(file)).toMatchObject({ code: "truncated" });
-});
+const FORMATS = [
+  { format: "newest", keepsFormat: false },
+  { format: "older", keepsFormat: true },
+];
+
+test.each(FORMATS)(
+  "a log of the $format format that is truncated at any page is rejected or loses nothing",
+  async ({ keepsFormat }) => {
+    const dir = await usedFolder({ keepsFormat });
+    const file = join(dir, "raft.mdb");
+    const whole = `${file}.whole`;
+    await copyFile(file, whole);
+    const pages = statSync(file).size / 4096;
+    for (let keep = 0; keep < pages; keep += 7) {
+      await copyFile(whole, file);
+      await truncate(file, keep * 4096 + (keep % 2) * 100);
+      const outcome = await outcomeOf(file);
+      // Only pages after the last one in use may be missing.
+      if (outcome instanceof StorageFault) expect(["truncated", "corrupt"]).toContain(outcome.code);
+      else expect(summaries(outcome)).toEqual(summaries(await loadLogFile(whole, IDENTITY)));
+    }
+    await truncate(file, 40 * 4096);
+    expect(await outcomeOf(file)).toMatchObject({ code: "truncated" });
+  },
+);
 
 /** Creates the same history for groups 0 to 2, with their entries interleaved. */
-async function sharedFolder(): Promise<string> {
+async function sharedFolder(options: Partial<GroupLogsOptions>): Promise<string> {
   const dir = temporaryFolder();
-  const logs = await openGroups(dir);
+  const logs = await openGroups(dir, options);
   const groups = await Promise.all([0n, 1n, 2n].map((groupId) => openGroup(logs, groupId)));
   const all = (run: (log: GroupLog) => Promise<void>) => Promise.all(groups.map(run));
   for (let batch = 0; batch < 20; batch += 1) {
@@ -57,15 +66,17 @@ async function sharedFolder(): Promise<string> {
   return dir;
 }
 
-describe.each([
-  { name: "one group", folder: usedFolder, mutations: MUTATIONS },
-  // Each mutation takes several times as long here.
-  { name: "several groups", folder: sharedFolder, mutations: Math.ceil(MUTATIONS / 3) },
-])(`mutated files with $name (seed ${SEED})`, ({ folder, mutations }) => {
+describe.each(
+  [
+    { name: "one group", folder: usedFolder, mutations: MUTATIONS },
+    // Each mutation takes several times as long here.
+    { name: "several groups", folder: sharedFolder, mutations: Math.ceil(MUTATIONS / 3) },
+  ].flatMap((kind) => FORMATS.map((format) => ({ ...kind, ...format }))),
+)(`mutated files with $name in the $format format (seed ${SEED})`, ({ folder, mutations, keepsFormat }) => {
   test(
     `${mutations} mutations never yield wrong data or crash lmdb`,
     async () => {
-      const dir = await folder();
+      const dir = await folder({ keepsFormat });
       const pristine = readFileSync(join(dir, "raft.mdb"));
       const expected = summaries(await loadLogFile(join(dir, "raft.mdb"), IDENTITY));
       const file = join(dir, "mutated.mdb");

@@ -1,12 +1,12 @@
 // Injects real disk failures under LMDB: a flush, a page write (disk full) and a meta page write. The append must be rejected
 // with the cause, no later append may be acknowledged, and earlier ones must survive reopening. Also covers a hanging flush, a
-// slow disk and a failed file compaction.
+// slow disk, the flush after a pause and a failed file compaction.
 
 import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { expect, test } from "vitest";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { buildShim, NO_SHIM, readJournal, shimEnvironment } from "./power-cut.js";
+import { buildShim, NO_SHIM, readJournal, shimEnvironment, stepsOf } from "./power-cut.js";
 import { contents, numbered, openLog } from "./support.js";
 
 const STORAGE_MODULE = new URL("../../../dist/raft/storage/lmdb-storage.js", import.meta.url).href;
@@ -31,6 +31,7 @@ const WRITER = `
   const log = await LmdbStorage.open({
     dir: process.argv[2], clusterId: "test-cluster", nodeId: 1n,
     snapshots: { latest: () => undefined }, onFatal: (error) => fatal.push(error.code), clock,
+    keepsFormat: process.argv[3] === "older",
   });
   const write = (index) => ({ snapshot: undefined, entries: [entry(index)], hardState: undefined, mustSync: true });
   for (let index = 1n; index <= 5n; index += 1n) await log.append(write(index));
@@ -45,24 +46,32 @@ const WRITER = `
   process.exit(0);
 `;
 
-const FAULTS: readonly { readonly fault: string; readonly reason: RegExp }[] = [
-  { fault: "flush:1", reason: /Input\/output error/ },
-  { fault: "write:1", reason: /No space left on device/ },
-  { fault: "meta:1", reason: /Input\/output error/ },
+const FAULTS = [
+  { format: "newest", fault: "flush:1", reason: /Input\/output error/ },
+  { format: "newest", fault: "write:1", reason: /No space left on device/ },
+  { format: "newest", fault: "meta:1", reason: /Input\/output error/ },
+  { format: "older", fault: "flush:1", reason: /Input\/output error/ },
+  { format: "older", fault: "write:1", reason: /No space left on device/ },
+  { format: "older", fault: "meta:1", reason: /Input\/output error/ },
+  { format: "older", fault: "flush:2", reason: /EIO/ },
 ];
 
 test.for(FAULTS)(
-  "after $fault fails, the log rejects appends, loses nothing and can be closed",
-  async ({ fault, reason }, { skip }) => {
+  "after $fault fails in the $format format, the log rejects appends, loses nothing and can be closed",
+  async ({ format, fault, reason }, { skip }) => {
     const folder = temporaryFolder();
     const library = buildShim(folder);
     if (library === undefined) return skip(NO_SHIM);
     const dir = `${folder}/data`;
-    const run = spawnSync(process.execPath, ["--input-type=module", "-e", WRITER, STORAGE_MODULE, dir], {
-      env: shimEnvironment(library, dir, { SHIM_FAIL: fault, SHIM_ARM: `${folder}/armed` }),
-      encoding: "utf8",
-      timeout: 60_000,
-    });
+    const run = spawnSync(
+      process.execPath,
+      ["--input-type=module", "-e", WRITER, STORAGE_MODULE, dir, format],
+      {
+        env: shimEnvironment(library, dir, { SHIM_FAIL: fault, SHIM_ARM: `${folder}/armed` }),
+        encoding: "utf8",
+        timeout: 60_000,
+      },
+    );
     const output: { outcomes: string[]; fatal: string[]; usedBytes: number } = JSON.parse(run.stdout);
     expect(output.usedBytes).toBeGreaterThan(0);
     expect(output.fatal).toEqual(["writeFailed"]);
@@ -181,6 +190,9 @@ const SLOW_WRITER = `
   const { LmdbStorage } = await import(process.argv[1]);
   const log = await LmdbStorage.open({
     dir: process.argv[2], clusterId: "test-cluster", nodeId: 1n, snapshots: { latest: () => undefined },
+    keepsFormat: process.argv[3] === "older",
+    // Without timers, no flush follows a pause.
+    clock: { nowMs: () => 0, soon: setImmediate, after: () => () => {} },
   });
   const print = (line) => writeSync(1, line + "\\n");
   const append = async (index) => {
@@ -191,39 +203,116 @@ const SLOW_WRITER = `
         syncLog: false,
       }],
     });
-    print("acked " + index);
+    print("acked");
   };
+  // The first batch after a start flushes twice in any format.
+  await append(1n);
   print("begins");
   writeFileSync(SHIM_HOLD, "");
   const { size } = statSync(SHIM_JOURNAL);
-  const first = append(1n);
+  const first = append(2n);
   while (statSync(SHIM_JOURNAL).size === size) await new Promise((resolve) => setTimeout(resolve, 1));
-  const others = Array.from({ length: 60 }, (_, at) => append(BigInt(at + 2)));
+  const others = Array.from({ length: 60 }, (_, at) => append(BigInt(at + 3)));
   rmSync(SHIM_HOLD);
   await Promise.all([first, ...others]);
   print("ends");
   process.exit(0);
 `;
 
-test("on a slow disk 60 appends share one flush, and none is acknowledged before it", async ({ skip }) => {
+test.for([
+  { format: "newest", commit: ["flush", "meta"] },
+  { format: "older", commit: ["flush", "meta", "flush"] },
+])(
+  "on a slow disk 60 appends share one commit of the $format format, and none is acknowledged before it",
+  async ({ format, commit }, { skip }) => {
+    const steps = stepsOfWriter(SLOW_WRITER, format);
+    if (steps === undefined) return skip(NO_SHIM);
+    const acked = Array.from({ length: 60 }, () => "acked");
+    expect(steps).toEqual([...commit, "acked", ...commit, ...acked]);
+  },
+);
+
+/** Pauses after a batch with one flush, or stops. The test decides when time passes. */
+const PAUSING_WRITER = `
+  import { readFileSync, writeFileSync, writeSync } from "node:fs";
+  const { LmdbStorage } = await import(process.argv[1]);
+  const print = (line) => writeSync(1, line + "\\n");
+  const timers = new Map();
+  let nowMs = 0;
+  const after = (delayMs, run) => {
+    timers.set(run, nowMs + delayMs);
+    return () => timers.delete(run);
+  };
+  const failed = Promise.withResolvers();
+  const log = await LmdbStorage.open({
+    dir: process.argv[2], clusterId: "test-cluster", nodeId: 1n, snapshots: { latest: () => undefined },
+    onFatal: failed.resolve, clock: { nowMs: () => nowMs, soon: setImmediate, after },
+  });
+  const vote = (term) => log.append({
+    snapshot: undefined, entries: [], mustSync: true, hardState: { $typeName: "eraftpb.HardState", term, vote: 1n, commit: 0n },
+  }).then(() => "acked", (error) => error.code);
+  await vote(1n);
+  print("begins");
+  print(await vote(2n));
+  writeFileSync(process.env.SHIM_ARM, "");
+  if (process.argv[3] === "stop") await log.close();
+  else {
+    const { length } = readFileSync(process.env.SHIM_JOURNAL);
+    nowMs += 1_000;
+    for (const [run, dueMs] of [...timers]) if (dueMs <= nowMs) run();
+    if (process.env.SHIM_FAIL) print((await failed.promise).code);
+    else while (readFileSync(process.env.SHIM_JOURNAL).length === length) await new Promise(setImmediate);
+    print(await vote(3n));
+  }
+  print("ends");
+  process.exit(0);
+`;
+
+test.for([
+  {
+    outcome: "is flushed after a second without writes",
+    event: "pause",
+    fault: {},
+    next: ["flush", "flush", "meta", "acked"],
+  },
+  {
+    outcome: "stops the log if that flush fails",
+    event: "pause",
+    fault: { SHIM_FAIL: "flush:1" },
+    next: ["writeFailed", "writeFailed"],
+  },
+  { outcome: "is flushed by a stop", event: "stop", fault: {}, next: ["flush", "meta", "flush"] },
+])("the last meta page $outcome", async ({ event, fault, next }, { skip }) => {
+  const steps = stepsOfWriter(PAUSING_WRITER, event, fault);
+  if (steps === undefined) return skip(NO_SHIM);
+  expect(steps).toEqual(["flush", "meta", "acked", ...next]);
+});
+
+/** Returns the steps between the lines "begins" and "ends", without the writes of data pages. Undefined without the shim. */
+function stepsOfWriter(
+  writer: string,
+  argument: string,
+  settings: Record<string, string> = {},
+): string[] | undefined {
   const folder = temporaryFolder();
   const library = buildShim(folder);
-  if (library === undefined) return skip(NO_SHIM);
+  if (library === undefined) return undefined;
   const dir = `${folder}/data`;
   const journal = `${folder}/journal`;
-  const run = spawnSync(process.execPath, ["--input-type=module", "-e", SLOW_WRITER, STORAGE_MODULE, dir], {
-    env: shimEnvironment(library, dir, { SHIM_HOLD: `${folder}/hold`, SHIM_JOURNAL: journal }),
-    encoding: "utf8",
-    timeout: 60_000,
-  });
+  const files = { SHIM_ARM: `${folder}/armed`, SHIM_HOLD: `${folder}/hold`, SHIM_JOURNAL: journal };
+  const run = spawnSync(
+    process.execPath,
+    ["--input-type=module", "-e", writer, STORAGE_MODULE, dir, argument],
+    {
+      env: shimEnvironment(library, dir, { ...files, ...settings }),
+      encoding: "utf8",
+      timeout: 60_000,
+    },
+  );
   expect(run.status, run.stderr).toBe(0);
-  const steps = readJournal(journal)
-    .filter(({ kind }) => kind === "flush" || kind === "syncedWrite" || kind === "printed")
-    .map(({ kind, bytes }) => (kind === "printed" ? bytes.toString().trim().split(" ")[0] : kind));
-  const during = steps.slice(steps.indexOf("begins") + 1, steps.indexOf("ends"));
-  const acked = Array.from({ length: 60 }, () => "acked");
-  expect(during).toEqual(["flush", "syncedWrite", "acked", "flush", "syncedWrite", ...acked]);
-});
+  const steps = stepsOf(readJournal(journal)).filter((step) => step !== "write");
+  return steps.slice(steps.indexOf("begins") + 1, steps.indexOf("ends"));
+}
 
 const NODE = `
   const { startPlacementCenter, PlacementClient } = await import(new URL("../../index.js", process.argv[1]));

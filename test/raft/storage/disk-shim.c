@@ -182,13 +182,16 @@ long syscall(long number, ...) {
   return real(number, a[0], a[1], a[2], a[3], a[4], a[5]);
 }
 
+/* lmdb ends a commit by writing these bytes of its first or second page. Without noMetaSync, it uses a synchronous descriptor. */
+static int is_in_meta_page(off_t offset, size_t length) { return length == 128 && (offset == 40 || offset == 4096 + 40); }
+
 static ssize_t write_at(int fd, const struct iovec *pieces, int count, off_t offset, int has_offset) {
   start();
   int ours = tracked(fd);
   if (ours) {
-    /* lmdb writes its meta pages through a separate, synchronous descriptor. */
-    if (fds[fd].synced ? fails("meta") : fails("write")) {
-      errno = fds[fd].synced ? EIO : ENOSPC;
+    int is_meta = fds[fd].synced || (has_offset && is_in_meta_page(offset, pieces[0].iov_len));
+    if (is_meta ? fails("meta") : fails("write")) {
+      errno = is_meta ? EIO : ENOSPC;
       return -1;
     }
     if (!has_offset) offset = lseek(fd, 0, SEEK_CUR);

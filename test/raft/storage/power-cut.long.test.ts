@@ -12,16 +12,10 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
+import { Random } from "../../../src/testing/time/random.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import {
-  buildShim,
-  CachedDisk,
-  type JournalRecord,
-  NO_SHIM,
-  readJournal,
-  type Survival,
-  shimEnvironment,
-} from "./power-cut.js";
+import { CachedDisk, type Survival } from "./models/cached-disk.js";
+import { buildShim, type JournalRecord, NO_SHIM, readJournal, shimEnvironment } from "./power-cut.js";
 import { contents, numbered, openGroups } from "./support.js";
 
 const LOG_WRITER = fileURLToPath(new URL("crash-writer.mjs", import.meta.url));
@@ -34,10 +28,11 @@ const SURVIVALS: readonly Survival[] = ["nothing", "everything", "chance"];
 const COMPACTION = { begins: "begins", ends: "ends" };
 const TIMEOUT_MS = 60_000 + CUTS * 500;
 
-test(
-  `acknowledged writes survive ${CUTS} power cuts (seed ${SEED})`,
-  async ({ skip }) => {
-    const journal = await record(LOG_WRITER, String(SEED), String(OPERATIONS));
+test.for(["newest", "older"])(
+  `acknowledged writes in the %s format survive ${CUTS} power cuts (seed ${SEED})`,
+  { timeout: TIMEOUT_MS },
+  async (format, { skip }) => {
+    const journal = await record(LOG_WRITER, [String(SEED), String(OPERATIONS)], { WRITER_FORMAT: format });
     if (journal === undefined) return skip(NO_SHIM);
     const folder = temporaryFolder();
     const checker = spawn(process.execPath, [LOG_WRITER, "check", String(SEED)], {
@@ -56,13 +51,12 @@ test(
     checker.stdin.end();
     expect(last).toBe(OPERATIONS);
   },
-  TIMEOUT_MS,
 );
 
 test(
   `acknowledged snapshots survive a power cut at any step (seed ${SEED})`,
   async ({ skip }) => {
-    const journal = await record(SNAPSHOT_WRITER, String(SEED));
+    const journal = await record(SNAPSHOT_WRITER, [String(SEED)]);
     if (journal === undefined) return skip(NO_SHIM);
     const folder = temporaryFolder();
     let last = 0;
@@ -175,16 +169,15 @@ interface Cut {
 /** Yields about `count` cuts spread over the journal, and one at its end that keeps only flushed data. */
 async function* cuts(journal: Recording, image: string, count: number): AsyncGenerator<Cut> {
   const disk = new CachedDisk(journal.dir);
-  const random = generator(SEED);
+  const random = new Random(SEED);
   let acknowledged = 0;
   for (const [at, each] of journal.records.entries()) {
     disk.take(each);
     if (each.kind === "printed") acknowledged = Math.max(acknowledged, acknowledgedIn(each));
     const isLast = at === journal.length - 1;
-    const times = Math.floor(count / journal.length + random());
+    const times = Math.floor(count / journal.length + random.float());
     for (let time = isLast ? 0 : 1; time <= times; time += 1) {
-      const survival =
-        time === 0 ? "nothing" : (SURVIVALS[Math.floor(random() * SURVIVALS.length)] ?? "chance");
+      const survival = time === 0 ? "nothing" : random.pick(SURVIVALS);
       disk.cut(image, survival, random);
       const context = `seed ${SEED}, after record ${at} (${each.kind}), ${survival} unflushed kept, ${acknowledged} acknowledged`;
       yield { acknowledged, context, image };
@@ -202,7 +195,7 @@ async function* everyCut(
   part?: { readonly begins: string; readonly ends: string },
 ): AsyncGenerator<Cut> {
   const disk = new CachedDisk(journal.dir);
-  const random = generator(SEED);
+  const random = new Random(SEED);
   let acknowledged = 0;
   let inside = part === undefined;
   let cutsMade = 0;
@@ -240,28 +233,22 @@ interface Recording {
 }
 
 /** Runs a writer to completion and records its journal. Returns undefined if the shim is unavailable. */
-async function record(writer: string, ...args: string[]): Promise<Recording | undefined> {
+async function record(
+  writer: string,
+  args: readonly string[] = [],
+  env: Record<string, string> = {},
+): Promise<Recording | undefined> {
   const folder = temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return undefined;
   const dir = join(folder, "written");
   const journalFile = join(folder, "journal");
   const run = spawnSync(process.execPath, [writer, dir, ...args], {
-    env: shimEnvironment(library, dir, { SHIM_JOURNAL: journalFile }),
+    env: shimEnvironment(library, dir, { ...env, SHIM_JOURNAL: journalFile }),
     encoding: "utf8",
   });
   expect(run.stderr).toBe("");
   expect(run.status).toBe(0);
   const records = readJournal(journalFile);
   return { dir, records, length: records.length };
-}
-
-function generator(seed: number): () => number {
-  let state = seed >>> 0;
-  return () => {
-    state = (state + 0x6d2b79f5) >>> 0;
-    let mixed = Math.imul(state ^ (state >>> 15), state | 1);
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
-  };
 }

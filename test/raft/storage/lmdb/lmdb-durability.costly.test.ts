@@ -8,7 +8,7 @@ import { describe, expect, test } from "vitest";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
 import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
-import { buildShim, NO_SHIM, readJournal, shimEnvironment } from "../power-cut.js";
+import { buildShim, NO_SHIM, readJournal, shimEnvironment, stepsOf } from "../power-cut.js";
 
 /** Before raising this, read lmdb's changes and run `npm run test:faults` and `npm run test:crash`. */
 const PINNED_VERSION = "3.5.12";
@@ -20,7 +20,8 @@ const OPENING = `
   import { writeSync } from "node:fs";
   const { environmentOptions } = await import(process.argv[2]);
   const path = process.argv[1] + "/pinned.mdb";
-  const root = open({ ...environmentOptions(path), mapSize: 1024 ** 3, pageSize: 4096 });
+  const noMetaSync = process.env.NO_META_SYNC === "1";
+  const root = open({ ...environmentOptions(path), mapSize: 1024 ** 3, pageSize: 4096, noMetaSync });
   const key = Buffer.from("key");
   const batch = (value) => root.batch(() => root.put(key, Buffer.from(value)));
   const seen = () => root.get(key)?.toString() ?? "nothing";
@@ -34,7 +35,7 @@ interface Pinned {
   readonly steps: readonly string[];
 }
 
-async function run(script: string, settings: Record<string, string>): Promise<Pinned | undefined> {
+async function runPinned(script: string, settings: Record<string, string>): Promise<Pinned | undefined> {
   const folder = temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return undefined;
@@ -52,9 +53,7 @@ async function run(script: string, settings: Record<string, string>): Promise<Pi
   });
   // lmdb prints its own messages about failures.
   expect(child.status, child.stderr).toBe(0);
-  const steps = readJournal(journal)
-    .filter(({ kind }) => ["write", "syncedWrite", "flush", "printed"].includes(kind))
-    .map(({ kind, bytes }) => (kind === "printed" ? bytes.toString().trim() : kind));
+  const steps = stepsOf(readJournal(journal));
   return { output: child.stdout.trim().split("\n"), steps };
 }
 
@@ -73,8 +72,16 @@ test("lmdb creates the data format that the file check expects", async () => {
   expect(opened.meta.pageBytes).toBe(4096);
 });
 
-describe("lmdb with the log's options", () => {
-  test("a batch resolves after its pages are flushed and its meta page is synced", async ({ skip }) => {
+describe.each([
+  { file: "a state file", noMetaSync: "0", order: /^(write )+flush syncedWrite$/ },
+  { file: "the log", noMetaSync: "1", order: /^(write )+flush meta$/ },
+])("lmdb with the options of $file", ({ noMetaSync, order }) => {
+  const run = (script: string, settings: Record<string, string>) =>
+    runPinned(script, { ...settings, NO_META_SYNC: noMetaSync });
+
+  test("a batch writes its pages, flushes once, writes its meta page, and then resolves", async ({
+    skip,
+  }) => {
     const pinned = await run(
       'print("begin"); await batch("second"); print("resolved"); await root.close();',
       {},
@@ -82,8 +89,7 @@ describe("lmdb with the log's options", () => {
     if (pinned === undefined) return skip(NO_SHIM);
     const { steps } = pinned;
     const during = steps.slice(steps.indexOf("begin") + 1, steps.indexOf("resolved"));
-    // lmdb writes any number of pages, flushes once, then writes the meta page through a synchronous descriptor.
-    expect(during.join(" ")).toMatch(/^(write )+flush syncedWrite$/);
+    expect(during.join(" ")).toMatch(order);
   });
 
   test("a batch is neither visible nor acknowledged before it is on disk", async ({ skip }) => {
@@ -143,12 +149,13 @@ describe("lmdb with the log's options", () => {
     if (pinned === undefined) return skip(NO_SHIM);
     expect(pinned.output).toEqual(["rejected", "first"]);
   });
+});
 
-  // lmdb 3.5.6 wrote the text of this error past the end of its buffer, if the position and the sizes in it were large.
-  test.skipIf(process.platform === "win32")("failed writes leave the heap intact", () => {
-    const folder = temporaryFolder();
-    const countRejected = (batches: number, fileLimit: string): string => {
-      const script = `
+// lmdb 3.5.6 wrote the text of this error past the end of its buffer, if the position and the sizes in it were large.
+test.skipIf(process.platform === "win32")("failed writes leave the heap intact", () => {
+  const folder = temporaryFolder();
+  const countRejected = (batches: number, fileLimit: string): string => {
+    const script = `
         let rejected = 0;
         for (let at = 0; at < ${batches}; at += 1) {
           const fill = () => { for (const name of "abcd") root.put(Buffer.from(name + at), Buffer.alloc(3_000_000)); };
@@ -160,13 +167,12 @@ describe("lmdb with the log's options", () => {
         print(rejected);
         await root.close();
       `;
-      const node = [process.execPath, "--input-type=module", "-e", OPENING + script, folder, OPTIONS_MODULE];
-      const args = ["-c", `ulimit -c 0 -f ${fileLimit}; exec "$@"`, "bash", ...node];
-      const child = spawnSync("bash", args, { encoding: "utf8" });
-      expect(child.status, child.stderr.slice(-500)).toBe(0);
-      return child.stdout.trim();
-    };
-    // The file is then larger than the limit, so each write fails as a whole.
-    expect([countRejected(1, "hard"), countRejected(100, "1000")]).toEqual(["0", "100"]);
-  });
+    const node = [process.execPath, "--input-type=module", "-e", OPENING + script, folder, OPTIONS_MODULE];
+    const args = ["-c", `ulimit -c 0 -f ${fileLimit}; exec "$@"`, "bash", ...node];
+    const child = spawnSync("bash", args, { encoding: "utf8" });
+    expect(child.status, child.stderr.slice(-500)).toBe(0);
+    return child.stdout.trim();
+  };
+  // The file is then larger than the limit, so each write fails as a whole.
+  expect([countRejected(1, "hard"), countRejected(100, "1000")]).toEqual(["0", "100"]);
 });
