@@ -64,6 +64,18 @@ export const SEARCHES = {
     count: 1,
     command: (seed) => `POWER_CUT_SEED=${seed} ${vitest("power-cut.long -t seed")}`,
   },
+  "crash-model": {
+    share: 2,
+    count: 10,
+    command: (first, count) =>
+      `CRASH_MODEL_FIRST=${first} CRASH_MODEL_SEEDS=${count} ${vitest("crashes.search -t seeds")}`,
+  },
+  "log-histories": {
+    share: 1,
+    count: 20,
+    command: (first, count) =>
+      `LOG_FIRST=${first} LOG_SEEDS=${count} PAGE_REUSE_SEED=${first} ${vitest("histories.costly page-reuse.costly")}`,
+  },
   compaction: {
     share: 1,
     count: 12,

@@ -21,6 +21,7 @@ const SHRINKING_TIMEOUT_MS = 10 * 60_000;
 const DISK_FAULTS = [
   "test/raft/storage/disk-fault.long.test.ts",
   "test/raft/storage/lmdb/lmdb-durability.costly.test.ts",
+  "test/raft/storage/models/crashes.search.test.ts",
   "test/raft/storage/power-cut.long.test.ts",
   "test/store/kv/disk/kv-disk-fault.costly.test.ts",
 ];
@@ -47,6 +48,7 @@ async function faults(args) {
   const seed = integer(values, "seed", 0);
   const env = {
     POWER_CUT_SEED: seed,
+    CRASH_MODEL_FIRST: seed,
     CORRUPTION_SEED: seed,
     POWER_CUTS: integer(values, "cuts", 0),
     CORRUPTION_MUTATIONS: integer(values, "mutations", 0),

@@ -1,0 +1,84 @@
+// Mistakes that the crash model must find, each as a patch of src/raft/storage (scripts/code-patch.mjs).
+
+export interface Mistake {
+  readonly name: string;
+  readonly find: string;
+  readonly replace: string;
+}
+
+const COMPARISON = "if (checksumOf(puts) === receipt.checksum) return puts;";
+const RESCUE_WRITE = "await handle.writeFile(sealRecord(RECORD_KEYS.format, encoded));";
+const RESCUE_RENAME = "await rename(unfinishedFileOf(logFile), rescueFileOf(logFile));";
+
+export const MISTAKES: readonly Mistake[] = [
+  { name: "a commit does not flush", find: "noMetaSync: canDeferMetaFlush()", replace: "noSync: true" },
+  {
+    name: "the start does not search",
+    find: "pagesOf(file, file.meta.transaction + 1n)",
+    replace: "pagesOf(file, -1n)",
+  },
+  {
+    name: "the search ends at the last page of the newest commit",
+    find: "new PageSet(pageCount(file) - 1)",
+    replace: "new PageSet(file.meta.lastPage)",
+  },
+  {
+    name: "the search gives up after one page with the receipt",
+    find: COMPARISON,
+    replace: `${COMPARISON} break;`,
+  },
+  { name: "the receipt's checksum is not compared", find: COMPARISON, replace: "return puts;" },
+  {
+    name: "the receipt's number is not compared",
+    find: "isSameBatch(receipt, { session, number: number + 1n })",
+    replace: "receipt.session",
+  },
+  { name: "the receipt omits a put", find: "name, writes.puts)", replace: "name, writes.puts.slice(0, -1))" },
+  {
+    name: "the first batch of a session flushes once",
+    find: "if (previous === undefined) await this.flushMetaPage();",
+    replace: "if (false);",
+  },
+  {
+    name: "a truncation flushes once",
+    find: "writes.remove(LogDatabase.ENTRIES, key)",
+    replace: "writes.discard(LogDatabase.ENTRIES, key)",
+  },
+  {
+    name: "the return of a group flushes once",
+    find: "writes.remove(LogDatabase.GROUPS, groupRecordKey(groupId, GROUP_RECORD_KEYS.removed))",
+    replace: "writes.discard(LogDatabase.GROUPS, groupRecordKey(groupId, GROUP_RECORD_KEYS.removed))",
+  },
+  { name: "a commit without a receipt keeps the session", find: "this.#newest = undefined;", replace: "" },
+  {
+    name: "a commit without a receipt flushes once",
+    find: "await this.flushMetaPage(); return isAccepted;",
+    replace: "return isAccepted;",
+  },
+  {
+    name: "a lost batch is not saved before it is committed",
+    find: "await writeRescueFile(file, lostBatch.previous, lostBatch.puts);",
+    replace: "",
+  },
+  {
+    name: "the saved batch is not flushed",
+    find: `${RESCUE_WRITE} await flushHandle(handle);`,
+    replace: RESCUE_WRITE,
+  },
+  {
+    name: "the name of the saved batch is not flushed",
+    find: `${RESCUE_RENAME} await syncFolder(dirname(logFile));`,
+    replace: RESCUE_RENAME,
+  },
+  {
+    name: "an outdated saved batch is trusted",
+    find: "!isSameBatch(rescued.previous, previous)",
+    replace: "false",
+  },
+  { name: "the start does not flush the meta pages", find: "await metaPages.writeAgain(file);", replace: "" },
+  {
+    name: "the start flushes the meta pages without writing them again",
+    find: "await metaPages.writeAgain(file);",
+    replace: "await metaPages.flush();",
+  },
+];
