@@ -156,8 +156,12 @@ describe.runIf(hasBrowser)("the playground", () => {
   test("plays or names a line that was added directly below the output of a saved story", async () => {
     const page = await open(url);
     const saved = transcribe("cluster 1 2 3 4 5\n----\n", "saved");
+    const skipped = page.getByText("lesson.txt:4: 5 crash");
+    await openFile(page, `${saved}5 crash\n`);
+    await skipped.waitFor();
     await openFile(page, `${saved}crash 5\n`);
     await page.getByText("1 / 2").waitFor();
+    expect(await skipped.count()).toBe(0);
     await page.getByLabel("One step forward").click();
     await node(page, 5).getByText("No power").waitFor();
     for (const [line, why] of [

@@ -32,6 +32,16 @@ test("a manual session can be reopened after a story is opened", () => {
   expect(recentOf(playground)).toEqual(["played 6/6"]);
 });
 
+test("reopening one of ten sessions keeps the nine others", () => {
+  const playground = new Playground();
+  for (let number = 1; number <= 11; number += 1) {
+    playground.open(STORY, `${number}`);
+    playground.do("restart 1");
+  }
+  playground.reopen(playground.recent[0] ?? expect.fail());
+  expect(playground.recent.map(({ title }) => Number(title))).toEqual([11, 9, 8, 7, 6, 5, 4, 3, 2, 1]);
+});
+
 test("branching off a story keeps the original, unless the command is refused", () => {
   const playground = new Playground();
   playground.open(STORY, "a story", 4);

@@ -36,7 +36,7 @@ export function App({ playground }: { playground: Playground }) {
     playground.pause();
     setDialog("share");
   };
-  const { title, steps, view, at, recent, caption, problem } = playground;
+  const { title, steps, view, at, recent, caption, problem, skipped } = playground;
   return (
     <>
       <header class="top">
@@ -62,6 +62,14 @@ export function App({ playground }: { playground: Playground }) {
             )}
           </p>
           {recent[0] !== undefined && <GoBack playground={playground} story={recent[0]} />}
+          {skipped.length > 0 && (
+            <details class="skipped" open>
+              <summary>
+                These lines were skipped. They look like output, but the story does not print them.
+              </summary>
+              <pre>{skipped.join("\n")}</pre>
+            </details>
+          )}
         </div>
         <div class="left">
           <Drawing playground={playground} />

@@ -5,7 +5,7 @@ import { messageOf } from "../../../util/thrown.js";
 import { type FinishedFlight, finishedBy } from "../session/finished-flights.js";
 import { Session, type Step } from "../session/session.js";
 import type { NodeView, WorldView } from "../session/view.js";
-import type { Line } from "../story/lines.js";
+import { type Line, readStory, skippedLines } from "../story/lines.js";
 import { type Flight, selectorOf } from "../story/wire.js";
 
 /** The length of a tick at normal speed. */
@@ -46,6 +46,8 @@ export class Playground {
   #listeners = new Set<() => void>();
   /** The title of the current story. Undefined if the user created the cluster. */
   title: string | undefined;
+  /** The lines of the story's file that were neither played nor printed, each with its location. */
+  skipped: readonly string[] = [];
   /** Most recent first. */
   recent: readonly RecentStory[] = [];
   choice: Choice | undefined;
@@ -120,16 +122,30 @@ export class Playground {
 
   /** Reopens a recent story. The current story takes its place in the list if it was edited. */
   reopen(story: RecentStory): void {
-    this.open(story.steps, story.title, story.at);
-    this.#isEdited = true;
+    this.pause();
+    const session = Session.of(story.steps);
+    // It leaves the list first, so that the current story does not displace another one.
     this.recent = this.recent.filter((one) => one !== story);
+    this.#show(session, story.title, story.at);
+    this.#isEdited = true;
     this.#changed();
   }
 
   /** @throws CommandRefused if the story cannot be played */
   open(lines: readonly Line[], title: string | undefined, at = lines.length): void {
     this.pause();
-    const session = Session.of(lines);
+    this.#show(Session.of(lines), title, at);
+    this.#changed();
+  }
+
+  /** Opens a file at its first step. @throws if it is not a story, or cannot be played */
+  openFile(text: string, name: string): void {
+    this.open(readStory(text, name), name, 1);
+    this.skipped = skippedLines(text, name);
+    this.#changed();
+  }
+
+  #show(session: Session, title: string | undefined, at: number): void {
     session.goTo(at);
     const { unsaved } = this;
     this.#session = session;
@@ -138,8 +154,8 @@ export class Playground {
     this.title = title;
     this.choice = undefined;
     this.problem = undefined;
+    this.skipped = [];
     this.finished = [];
-    this.#changed();
   }
 
   /** Shows why an action was refused. */

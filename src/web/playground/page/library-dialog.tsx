@@ -1,6 +1,5 @@
 // A dialog to choose a story, create a cluster or open a file.
 
-import { readStory } from "../story/lines.js";
 import { CHAPTERS } from "./chapters.js";
 import type { Playground } from "./controller.js";
 import { Dialog } from "./dialog.js";
@@ -17,7 +16,7 @@ export function LibraryDialog({ playground, close }: { playground: Playground; c
     if (text === undefined) playground.refuse(`${file.name} cannot be read`);
     else
       playground.attempt(() => {
-        playground.open(readStory(text, file.name), file.name, 1);
+        playground.openFile(text, file.name);
         clearUrl();
       });
     close();

@@ -3,38 +3,41 @@
 import { readStory, writeShort } from "../story/lines.js";
 import { MAX_RECENT, type Playground, type StoryPosition } from "./controller.js";
 
-const KEY = "playground";
+/** Most recent first. Each session has its own key, so that one that is unreadable or does not fit costs no newer one. */
+const KEYS = Array.from({ length: MAX_RECENT }, (_, age) => `playground${age || ""}`);
 
 export function persistStories(playground: Playground): void {
-  for (const story of readSaved().toReversed()) playground.addRecent(story);
-  const write = () => {
+  for (const story of KEYS.flatMap((key) => read(key) ?? []).toReversed()) playground.addRecent(story);
+  const save = () => {
     const { unsaved, recent } = playground;
-    const stories = unsaved === undefined ? recent : [unsaved, ...recent].slice(0, MAX_RECENT);
-    const saved = stories.map(({ title = "", at, steps }) => [title, at, writeShort(steps)]);
-    try {
-      sessionStorage.setItem(KEY, JSON.stringify(saved));
-    } catch {
-      // The storage is full or disabled.
-    }
+    write(unsaved === undefined ? recent : [unsaved, ...recent]);
   };
-  addEventListener("pagehide", write);
+  addEventListener("pagehide", save);
   // Phones may close a background page without firing another event.
-  document.addEventListener("visibilitychange", write);
+  document.addEventListener("visibilitychange", save);
 }
 
-/** Returns the most recent session first. */
-function readSaved(): readonly StoryPosition[] {
+function write(stories: readonly StoryPosition[]): void {
   try {
-    const saved: unknown = JSON.parse(sessionStorage.getItem(KEY) ?? "");
-    return Array.isArray(saved) ? saved.flatMap((story: unknown) => positionOf(story) ?? []) : [];
+    for (const key of KEYS) sessionStorage.removeItem(key);
+    for (const [age, key] of KEYS.entries()) {
+      const story = stories[age];
+      if (story === undefined) return;
+      sessionStorage.setItem(key, JSON.stringify([story.title ?? "", story.at, writeShort(story.steps)]));
+    }
   } catch {
-    return [];
+    // The storage is full or disabled.
   }
 }
 
-function positionOf(saved: unknown): StoryPosition | undefined {
-  if (!Array.isArray(saved)) return undefined;
-  const [title, at, text]: readonly unknown[] = saved;
-  if (typeof title !== "string" || typeof at !== "number" || typeof text !== "string") return undefined;
-  return { title: title === "" ? undefined : title, at, steps: readStory(text, "the saved session") };
+function read(key: string): StoryPosition | undefined {
+  try {
+    const saved: unknown = JSON.parse(sessionStorage.getItem(key) ?? "");
+    if (!Array.isArray(saved)) return undefined;
+    const [title, at, text]: readonly unknown[] = saved;
+    if (typeof title !== "string" || typeof at !== "number" || typeof text !== "string") return undefined;
+    return { title: title === "" ? undefined : title, at, steps: readStory(text, "the saved session") };
+  } catch {
+    return undefined;
+  }
 }

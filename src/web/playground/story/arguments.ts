@@ -12,7 +12,7 @@ import { randomIntOf } from "./random.js";
 
 const MAX_NUMBER = 1_000_000_000;
 /** Stories arrive in links from unknown authors, so no command may keep the browser busy for long. */
-const MAX_COUNT = 1_000;
+export const MAX_COUNT = 1_000;
 
 export class Arguments {
   readonly #args: readonly DatadrivenArg[];

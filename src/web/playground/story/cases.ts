@@ -41,9 +41,7 @@ export function parseCases(text: string, file: string): DatadrivenCase[] {
     const fail = (why: string) => new DatadrivenSyntaxError(`${file}:${line}: ${why}`);
     if (head.startsWith("#")) comment.push(head.slice(1).trim());
     if (head.trim() === "" || head.startsWith("#")) continue;
-    let directive = head.trim();
-    while (directive.endsWith("\\")) directive = `${directive.slice(0, -1)} ${nextLine()?.trim() ?? ""}`;
-    const { command, args } = parseDirective(directive, fail);
+    const { command, args } = parseDirective(continued(head, nextLine), fail);
 
     const input: string[] = [];
     let next = nextLine();
@@ -75,6 +73,13 @@ export function parseCases(text: string, file: string): DatadrivenCase[] {
     comment = [];
   }
   return cases;
+}
+
+/** Returns the command that begins with `head`. A line that ends in a backslash continues on the next one. */
+export function continued(head: string, nextLine: () => string | undefined): string {
+  let directive = head.trim();
+  while (directive.endsWith("\\")) directive = `${directive.slice(0, -1)} ${nextLine()?.trim() ?? ""}`;
+  return directive;
 }
 
 /**

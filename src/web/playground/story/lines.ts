@@ -2,15 +2,18 @@
 // for tests.
 
 import { messageOf } from "../../../util/thrown.js";
-import { Arguments } from "./arguments.js";
+import { Arguments, MAX_COUNT } from "./arguments.js";
 import {
+  continued,
   type DatadrivenArg,
   type DatadrivenCase,
   DatadrivenSyntaxError,
   parseCommand,
   writtenArg,
 } from "./cases.js";
+import { Stage } from "./stage.js";
 import { isOutput, SEPARATOR, transcribe } from "./transcript.js";
+import { runVerb } from "./verbs.js";
 
 export interface Line {
   /** The command as written in a story. */
@@ -21,7 +24,10 @@ export interface Line {
   readonly place?: string | undefined;
 }
 
-type Written = Pick<DatadrivenCase, "command" | "args" | "comment" | "line">;
+interface Written extends Pick<DatadrivenCase, "command" | "args" | "comment" | "line"> {
+  /** The lines that a transcript records as the command's output. */
+  readonly recorded: { readonly words: string; readonly line: number }[];
+}
 
 /**
  * Parses a story in either form. A `run` of several ticks becomes one command per tick.
@@ -33,20 +39,43 @@ export function readStory(text: string, name: string): Line[] {
   return written.flatMap((current) => linesOf(current, `${name}:${current.line}`));
 }
 
-/** Skips the output of a transcript. Any other line is a comment or a command, even if it stands directly below output. */
+/**
+ * Returns the lines that look like output, but that their command does not print, each with its location. They were added by
+ * hand, or an edit has outdated them. The story must be one that can be played.
+ */
+export function skippedLines(text: string, name: string): string[] {
+  const commands = parseCommands(text, name);
+  if (commands.every(({ recorded }) => recorded.length === 0)) return [];
+  const stage = new Stage();
+  return commands.flatMap((current) => {
+    const output = runVerb(stage, current).split("\n");
+    const printed = new Set(output.map((line) => line.trim()));
+    return current.recorded
+      .filter(({ words }) => !printed.has(words))
+      .map(({ words, line }) => `${name}:${line}: ${words}`);
+  });
+}
+
+/** Output lies between a separator and the next empty line. Even there, a line that does not look like output is a command. */
 function parseCommands(text: string, name: string): readonly Written[] {
   const commands: Written[] = [];
+  const lines = text.split(/\r?\n/).entries();
+  const isTranscript = /^----\s*$/m.test(text);
   let comment: string[] = [];
-  let isTranscript = false;
-  for (const [at, line] of text.split(/\r?\n/).entries()) {
-    const words = line.trim();
-    isTranscript ||= words === SEPARATOR;
-    if (isTranscript && (words === SEPARATOR || isOutput(words))) continue;
-    if (words.startsWith("#")) comment.push(words.slice(1).trim());
-    if (words === "" || words.startsWith("#")) continue;
-    const command = parseCommand(words, `${name}:${at + 1}`);
-    commands.push({ ...command, comment: comment.join("\n"), line: at + 1 });
-    comment = [];
+  let recorded: Written["recorded"] | undefined;
+  for (const [at, content] of lines) {
+    const words = content.trim();
+    const line = at + 1;
+    if (words === "") recorded = undefined;
+    else if (words === SEPARATOR) recorded = commands.at(-1)?.recorded;
+    else if (words.startsWith("#")) comment.push(words.slice(1).trim());
+    else if (recorded !== undefined && isOutput(words)) recorded.push({ words, line });
+    else {
+      const whole = isTranscript ? continued(words, () => lines.next().value?.[1]) : words;
+      const command = parseCommand(whole, `${name}:${line}`);
+      commands.push({ ...command, comment: comment.join("\n"), line, recorded: [] });
+      comment = [];
+    }
   }
   return commands;
 }
@@ -70,7 +99,7 @@ function ticksOf(args: readonly DatadrivenArg[], place: string): number {
   }
 }
 
-/** Writes the short form: one command per line, with comments. Consecutive ticks are joined into one `run`. */
+/** Writes the short form: one command per line, with comments. Consecutive ticks are joined, as far as one `run` allows. */
 export function writeShort(lines: readonly Line[]): string {
   return joinedRuns(lines)
     .map(({ command, comment }) => `${commented(comment)}${command}\n`)
@@ -97,7 +126,7 @@ function joinedRuns(lines: readonly Line[]): Line[] {
     }
     ticks += 1;
     const next = lines[at + 1];
-    if (next?.command === "run" && next.comment === "") continue;
+    if (next?.command === "run" && next.comment === "" && ticks < MAX_COUNT) continue;
     joined.push({ command: `run ticks=${ticks}`, comment: lines[at - ticks + 1]?.comment ?? "" });
     ticks = 0;
   }

@@ -50,16 +50,29 @@ test.each(["leave", "hide"] as const)("a story can be reopened after a reload: %
   expect(load().recent).toEqual([[undefined, 7, 7], edited, original]);
 });
 
+test("a session that was saved by version 0.14.0 can be reopened", () => {
+  sessionStorage.setItem("playground", '["a story",2,"cluster 1\\nautomatic\\nrun ticks=1\\n"]');
+  expect(load().recent).toEqual([["a story", 2, 3]]);
+});
+
+test("an unreadable session costs no other", () => {
+  const { playground, leave } = load();
+  playground.addRecent({ title: "older", steps: STORY, at: 1 });
+  playground.addRecent({ title: "unreadable", steps: [{ command: "run (", comment: "" }], at: 1 });
+  playground.addRecent({ title: "newer", steps: STORY, at: 1 });
+  leave();
+  expect(load().recent.map(([title]) => title)).toEqual(["newer", "older"]);
+});
+
 test("tolerates invalid or unavailable session storage", () => {
-  const stories = ["7", "[]", '["t","1","run"]', '["t",1,7]', '["t",1,""]', '["t",1,"run ("]'];
-  for (const text of ["", "{", "7", ...stories.map((story) => `[${story}]`)]) {
+  for (const text of ["", "{", "7", "[]", '["t","1","run"]', '["t",1,7]', '["t",1,""]', '["t",1,"run ("]']) {
     sessionStorage.setItem("playground", text);
     expect(load().recent).toEqual([]);
   }
   const refuse = () => {
     throw new Error("storage is full");
   };
-  vi.stubGlobal("sessionStorage", { getItem: refuse, setItem: refuse });
+  vi.stubGlobal("sessionStorage", { getItem: refuse, setItem: refuse, removeItem: refuse });
   const page = load();
   page.playground.open(STORY, undefined);
   page.playground.do("run");

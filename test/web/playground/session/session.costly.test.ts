@@ -8,7 +8,12 @@ import { isDesktopFile } from "../../../../src/util/desktop-files.js";
 import { CHAPTERS } from "../../../../src/web/playground/page/chapters.js";
 import { pack, unpack } from "../../../../src/web/playground/session/link.js";
 import { CommandRefused, MAX_STEPS, Session } from "../../../../src/web/playground/session/session.js";
-import { readStory, writeShort, writeTranscript } from "../../../../src/web/playground/story/lines.js";
+import {
+  readStory,
+  skippedLines,
+  writeShort,
+  writeTranscript,
+} from "../../../../src/web/playground/story/lines.js";
 import { randomIntOf } from "../../../../src/web/playground/story/random.js";
 import { transcribe } from "../../../../src/web/playground/story/transcript.js";
 import { PROJECT_ROOT } from "../../../support/source-files.js";
@@ -89,6 +94,35 @@ describe("hand-written stories", () => {
     expect(() => transcribe(text, "by hand")).toThrow('by hand:5: "run" has no ---- in the line after it');
   });
 
+  test("a run of more than a thousand ticks can be shared and saved", () => {
+    const lines = readStory("cluster 1\n# Time passes.\nrun ticks=1000\nrun ticks=2", "by hand");
+    for (const written of [writeShort(lines), writeTranscript(lines)]) {
+      const again = readStory(written, "again");
+      expect(again).toHaveLength(1_003);
+      expect(again.flatMap(({ comment }) => comment || [])).toEqual(["Time passes."]);
+    }
+  });
+
+  test("a backslash continues a command only in a test file", () => {
+    expect(writeShort(readStory("cluster 1 \\\n  2\n----\nok\n", "by hand"))).toBe("cluster 1 2\n");
+    expect(readStory("cluster 1\npropose 1 a\\\nrun", "by hand")).toHaveLength(3);
+  });
+
+  test.each(["1 crash", "1. crash 1", "nothing to do", "1 leads term 9", "store [a]"])(
+    "a line that only looks like output is named: %s",
+    (added) => {
+      const text = `cluster 1\n----\nok\n${added}\ncrash 1\n`;
+      expect(writeShort(readStory(text, "by hand"))).toBe("cluster 1\ncrash 1\n");
+      expect(skippedLines(text, "by hand")).toEqual([`by hand:4: ${added}`]);
+    },
+  );
+
+  test("a saved story still plays after an edit that outdates its output", () => {
+    const edited = transcribe("cluster 1 2\n----\n\nlog 1\n----\n", "saved").replace("log 1", "log 2");
+    expect(Session.of(readStory(edited, "by hand")).steps).toHaveLength(2);
+    expect(skippedLines(edited, "by hand")).toEqual(["by hand:7: 1: (no entries)"]);
+  });
+
   test("commands can be indented, and lines can end in CRLF", () => {
     const text = "cluster 1 2 3\r\n  automatic\r\n\t# Time.\r\n  run ticks=2\r\n";
     expect(readStory(text, "by hand")).toMatchObject([
@@ -107,6 +141,7 @@ describe("hand-written stories", () => {
     ["cluster 1 2 3\nrun tick=5", "by hand:2: run has no option tick"],
     ["cluster 1 2 3\nrun 5", 'by hand:2: run does not accept "5"'],
     ["cluster 1\n----\nok\n  crsh 1\n", 'by hand:4: there is no command "crsh"'],
+    ["cluster 1\n----\nok\n\n1 crash\n", 'by hand:5: there is no command "1"'],
     ["# To be written.\n", "by hand has no commands"],
   ])("an error names its line: %j", (text, why) => {
     expect(() => Session.of(readStory(text, "by hand"))).toThrow(why);
@@ -147,4 +182,5 @@ test.each(stories)("%s opens, violates no safety property, and saves unchanged",
   expect(session.steps.flatMap(({ violations }) => violations)).toEqual([]);
   expect(session.steps.flatMap(({ remarks }) => remarks).length).toBeGreaterThan(0);
   expect(happenings(writeTranscript(session.steps))).toEqual(happenings(text));
+  expect(skippedLines(text, name)).toEqual([]);
 });
