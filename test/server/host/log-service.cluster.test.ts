@@ -36,3 +36,17 @@ test("every process finds records by partition and offset, even after a restart"
   expect(await send(1, "/topics/orders/1")).toEqual(["first", "second"]);
   expect(again[0]?.host.groups().map(({ id }) => id)).toEqual([0n, 1n, 2n, 3n, 4n]);
 });
+
+test.each([
+  ["serves the console at its console address", "127.0.0.1:0"],
+  ["has no console without a console address", undefined],
+])("a process %s", async (_, consoleAddress) => {
+  const [{ address }] = await addressesFor(1);
+  const service = await startLogService(1, temporaryFolder(), new Map([[1, address]]), 0, consoleAddress);
+  onTestFinished(() => service.close());
+  const { httpAddress } = service.host;
+  const response = httpAddress && (await fetch(`http://127.0.0.1:${httpAddress.port}/`));
+  expect(response?.headers.get("content-type")).toEqual(
+    consoleAddress && expect.stringContaining("text/html"),
+  );
+});
