@@ -77,9 +77,11 @@ function checkDraining({ directory, groups, processes }: HostSurvey): Finding[] 
   const draining = directory?.entries.filter(({ state }) => state === ProcessState.DRAINING) ?? [];
   return draining.map(({ id, address }) => {
     // The survey may cover a single group, and a process that is down counts nothing itself.
+    const own = processes.find((process) => process.id === id)?.groups;
     const left =
-      processes.find((process) => process.id === id)?.groups?.running ??
-      viewsOf(groups).filter(({ members }) => members.some((member) => member.id === id)).length;
+      own === undefined
+        ? viewsOf(groups).filter(({ members }) => members.some((member) => member.id === id)).length
+        : own.running + own.opening + own.failed;
     return warning(
       "operation",
       `node ${id}`,
@@ -124,6 +126,7 @@ function checkLearners({ groups, directory, processes }: HostSurvey, led: readon
   if (directory?.operation !== undefined && isInProgress(directory.operation, processes)) return [];
   const empty = new Set(
     groups
+      .filter(({ state }) => state !== GroupState.OPENING)
       .filter((report) => report.commit === 0n && report.problem === "" && !isClosedGroup0(report))
       .map(({ id, processId }) => `${id} ${processId}`),
   );

@@ -1,5 +1,6 @@
 // The remedies for missing nodes, wrong memberships and unfinished operations.
 
+import { nodesNamed } from "./nodes-named.js";
 import {
   CHECK_AGAIN,
   type Id,
@@ -177,6 +178,14 @@ export const MEMBER_REMEDIES = {
   awaitOperation: {
     when: "an operation, a snapshot transfer or a start is in progress",
     options: () => [option`${WAIT} for it to finish before you stop a node`],
+  },
+  awaitOpening: {
+    when: "a group has no majority until its replicas have opened",
+    options: (ids: readonly Id[] = ["IDS"]) => [
+      option`${WAIT} for them to open`,
+      option`if they never do, read the end of the log of ${nodesNamed(ids)}, and fix the cause`,
+      option`if a node cannot open them at all, stop it and keep its folder: \`raft-node doctor\` then says how to continue without it`,
+    ],
   },
   awaitMembership: {
     when: "a membership change is in progress",

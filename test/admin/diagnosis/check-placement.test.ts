@@ -6,6 +6,7 @@ import { checkPlacement } from "../../../src/admin/diagnosis/check-placement.js"
 import type { HostFacts } from "../../../src/admin/diagnosis/group-view.js";
 import {
   GroupReportSchema,
+  GroupState,
   ProcessDirectorySchema,
   ProcessReportSchema,
   ProcessState,
@@ -39,4 +40,27 @@ test.each<[string, boolean, number, readonly RegExp[]]>([
   const processes = [create(ProcessReportSchema, { id: 1n, metrics: { id: 1n } })];
   const directory = create(ProcessDirectorySchema, { operation });
   expectFindings({ processes, groups: [], directory }, expected);
+});
+
+test.each([
+  [{}, /^it is drained/],
+  [{ running: 2 }, /still has replicas of 2 groups/],
+  [{ opening: 2 }, /still has replicas of 2 groups/],
+  [{ failed: 2 }, /still has replicas of 2 groups/],
+])("doctor calls a node drained only if it has no replicas: %j", (groups, expected) => {
+  const processes = [create(ProcessReportSchema, { id: 1n, metrics: { id: 1n }, groups })];
+  const directory = create(ProcessDirectorySchema, { entries: [{ id: 1n, state: ProcessState.DRAINING }] });
+  expectFindings({ processes, groups: [], directory }, [expected]);
+});
+
+test.each([
+  ["reports a learner that runs without data", GroupState.RUNNING, [/node 2 .* has received no data/]],
+  ["does not take a learner that is opening for an empty one", GroupState.OPENING, []],
+])("doctor %s", (_, state, expected) => {
+  const members = [{ id: 1n }, { id: 2n, learner: true }];
+  const groups = [
+    create(GroupReportSchema, { id: 1n, processId: 1n, leaderId: 1n, commit: 5n, members, learners: [2n] }),
+    create(GroupReportSchema, { id: 1n, processId: 2n, state }),
+  ];
+  expectFindings({ processes: [], groups }, expected);
 });

@@ -239,7 +239,10 @@ describe("doctor with many groups", () => {
     [
       "reports unopened groups when all nodes are starting and no members are known",
       { groups: 1, member: () => opening },
-      [1, 2, 3].map((node) => `passing opening group 1: node ${node} has not opened it yet`),
+      [
+        ...NODES.map((node) => `passing opening group 1: node ${node} has not opened it yet`),
+        "problem quorum group 1: writes wait for voters that are still opening",
+      ],
     ],
     [
       "reports a member that lacks its group",
@@ -352,7 +355,16 @@ test.each<[string, Facts, string, RegExp]>([
     "a majority that is opening while another node is silent",
     { silent: [3n], member: (_, node) => (node === 2n ? opening : { leaderId: 0n }) },
     "quorum",
-    /^[^;]* for it to finish before you stop a node$/,
+    /^wait for them to open; if they never do, .* log of node 2, .* stop it and keep its folder: [^;]*$/,
+  ],
+  [
+    "a group that lacks a majority even with the replica that is opening",
+    {
+      silent: [3n],
+      member: (_, node) => (node === 2n ? opening : { leaderId: 0n, voters: [...NODES, 4n, 5n] }),
+    },
+    "quorum",
+    /give up the writes.*recover FOLDER --lost 3/,
   ],
   [
     "a damaged replica",
@@ -409,6 +421,13 @@ test.each<[string, Facts, string, RegExp]>([
   );
   expect(advice).toEqual([expect.stringMatching(remedy)]);
   expectKnownCommands(advice.join());
+});
+
+test("does not call a group safe if no replica knows its voters", () => {
+  const found = checkGroups(facts({ groups: 1, member: () => ({ ...damaged, voters: [] }) }));
+  expect(found.filter(({ check }) => check === "quorum")).toMatchObject([
+    { says: "every group with known voters survives the failure of a node" },
+  ]);
 });
 
 test("an unreachable endpoint without members is only a warning", () => {
