@@ -471,12 +471,18 @@ describe("status with many groups", () => {
     groups: given.groups.filter(({ state }) => state !== GroupState.RUNNING),
   });
 
-  test("shows each node and a healthy summary", () => {
+  test("shows each node, and names one that does not respond in the summary", () => {
     const lines = hostTable(unhealthy(facts({ silent: [3n] })));
     expect(lines[1]?.split(/ {2,}/).slice(0, 4)).toEqual(["h:1", "1", "30", "10"]);
     expect(lines[3]).toMatch(/^h:3 +3 +no response$/);
     expect(lines).toContain("connect ECONNREFUSED");
-    expect(lines.at(-1)).toBe("20 groups have a leader, and none is unhealthy");
+    expect(lines.at(-1)).toBe(
+      "20 groups have a leader, but 1 node does not respond; `raft-node doctor` says what to do",
+    );
+  });
+
+  test("calls the groups healthy if all nodes respond", () => {
+    expect(hostTable(unhealthy(facts({}))).at(-1)).toBe("30 groups have a leader, and none is unhealthy");
   });
 
   test("shows each count in its column", () => {
