@@ -7,6 +7,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../../src/client/store/client.js";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Auth } from "../../../src/gen/etcd/rpc_pb.js";
+import { KvService } from "../../../src/gen/service_pb.js";
 import { readLocalToken } from "../../../src/server/security/local-token.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { startShop } from "../../client/database/shop.js";
@@ -62,6 +63,37 @@ test.runIf(hasBrowser)("a token grants the pages of its roles and lasts for the 
   expect(await pagesOf(other)).toEqual(["Cluster", "Keys", "Leases and locks"]);
   await other.getByRole("link", { name: "Leases and locks" }).click();
   await other.getByText("No client holds a lock.").waitFor();
+});
+
+test.runIf(hasBrowser)("a token with many prefixes follows the changes below each of them", async () => {
+  // There are more of them than a browser has connections, and two overlap.
+  const prefixes = [..."abcdefg"].map((letter) => `${letter}/`);
+  const worker = createToken("worker", ["client"], { prefixes: [...prefixes, "g/item"] });
+  const tokensFile = join(temporaryFolder(), "tokens.toml");
+  writeFileSync(tokensFile, tokenLines(worker).join("\n"), { mode: 0o600 });
+  const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1, access: { tokensFile } });
+  const kv = createClient(KvService, createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }));
+  const call = { headers: { authorization: `Bearer ${worker.token}` } };
+  const page = await open(url(1n));
+  await logIn(page, worker.token);
+  await page.getByText("listening").waitFor();
+
+  const keys = prefixes.map((prefix) => `${prefix}item`);
+  for (const key of keys.toReversed()) await kv.set({ key }, call);
+  const live = page.getByRole("region", { name: "Live changes" }).getByRole("link");
+  await live.nth(keys.length - 1).waitFor();
+  expect(await live.allTextContents()).toEqual(keys);
+  await page
+    .locator("aside")
+    .getByRole("link", { name: "item", exact: true })
+    .nth(keys.length - 1)
+    .waitFor();
+
+  await page.getByLabel("Search keys").fill("item");
+  await page.getByText("7 keys found in 7", { exact: true }).waitFor();
+  await kv.delete({ key: "g/item" }, call);
+  await page.getByText("6 keys found").waitFor();
+  expect(await page.locator("aside").getByRole("link").allTextContents()).toEqual(keys.slice(0, -1));
 });
 
 test.runIf(hasBrowser)("the login form says where the local token is, which shows the state", async () => {

@@ -47,3 +47,9 @@ export function sortsBefore(key: string, other: string): boolean {
 export function folderOf(key: string): string {
   return key.slice(0, key.lastIndexOf("/") + 1);
 }
+
+/** Leaves out each prefix that another one covers, so that no key is below two of them. */
+export function outermost(prefixes: readonly string[]): string[] {
+  const distinct = [...new Set(prefixes)];
+  return distinct.filter((prefix) => !distinct.some((other) => other !== prefix && prefix.startsWith(other)));
+}

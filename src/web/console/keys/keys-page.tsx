@@ -4,7 +4,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { linkTo } from "../router.js";
 import type { Rights } from "../session.js";
 import { KeyEditor } from "./key-editor.js";
-import { folderOf, visibleName } from "./key-names.js";
+import { folderOf, outermost, visibleName } from "./key-names.js";
 import { KeySearch } from "./key-search.js";
 import { Branch } from "./key-tree.js";
 import { KeyView } from "./key-view.js";
@@ -24,9 +24,8 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys }, isDown }:
   /** The key that was open when the user started a new one. Undefined unless a new key is being created. */
   const [before, setBefore] = useState<string>();
   const isNew = before !== undefined;
-  const roots = prefixes.length === 0 ? [""] : prefixes;
-  const watched = roots[0] ?? "";
-  const changes = useChanges(watched);
+  const roots = prefixes.length === 0 ? [""] : outermost(prefixes);
+  const changes = useChanges(roots);
   const show = (key: string) => {
     setBefore(undefined);
     location.hash = linkTo("keys", key);
@@ -110,12 +109,12 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys }, isDown }:
         {isNew ? (
           <KeyEditor
             entry={undefined}
-            name={folderOf(before) || watched}
+            name={folderOf(before) || (roots[0] ?? "")}
             onSaved={open}
             onCancel={() => show(before)}
           />
         ) : selected === "" ? (
-          <LiveTail prefix={watched} changes={{ ...changes, isOpen: changes.isOpen && !isDown }} />
+          <LiveTail prefixes={roots} changes={{ ...changes, isOpen: changes.isOpen && !isDown }} />
         ) : (
           <KeyView key={selected} name={selected} mayWrite={writesKeys} onDeleted={() => open("")} />
         )}

@@ -9,7 +9,13 @@ import { preview } from "./value-forms.js";
 
 const SHOWN_EVERY_MS = 250;
 
-export function LiveTail({ prefix, changes }: { readonly prefix: string; readonly changes: Changes }) {
+export interface LiveTailProps {
+  readonly prefixes: readonly string[];
+  readonly changes: Changes;
+}
+
+export function LiveTail({ prefixes, changes }: LiveTailProps) {
+  const scope = prefixes.includes("") ? "to the store" : `below ${prefixes.map(visibleName).join(", ")}`;
   const { newest, isOpen, problem, gapAt } = changes;
   const [lines, setLines] = useState(newest.current);
   const [isPaused, setPaused] = useState(false);
@@ -36,10 +42,7 @@ export function LiveTail({ prefix, changes }: { readonly prefix: string; readonl
         <p class="notice">Some changes before {gapAt} are missing, because they were compacted.</p>
       )}
       {lines.length === 0 && problem === undefined && (
-        <p class="muted">
-          Every change {prefix === "" ? "to the store" : `below ${visibleName(prefix)}`} is shown here from
-          now on.
-        </p>
+        <p class="muted">Every change {scope} is shown here from now on.</p>
       )}
       <ol>
         {lines.map(({ id, at, isDeleted, entry }) => (

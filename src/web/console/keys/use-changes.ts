@@ -1,18 +1,16 @@
 // Watches the store, for the list of live changes and for the tree of keys.
 
-import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
+import { Code, ConnectError } from "@connectrpc/connect";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type KeyValue, type WatchEvent, WatchEvent_Kind } from "../../../gen/service_pb.js";
-import { kv, messageOf, reasonOf } from "../calls.js";
-import { untilSilent } from "../parts/until-silent.js";
+import { messageOf, reasonOf } from "../calls.js";
 import { pause } from "../parts/use-polled.js";
 import { peek } from "./listing.js";
+import { watchPrefixes } from "./watch-prefixes.js";
 
 /** These codes mean that the user has no access, so a retry does not help. */
 const PERMANENT_CODES: readonly Code[] = [Code.PermissionDenied, Code.Unauthenticated];
 const KEPT = 200;
-/** The node sends a progress notification every ten seconds. */
-const SILENCE = { betweenMs: 25_000 };
 
 export interface Line {
   readonly id: string;
@@ -43,8 +41,8 @@ export interface Changes {
   readonly listeners: Set<KeysListener>;
 }
 
-/** Watches the changes below a prefix, and reconnects when the stream ends. */
-export function useChanges(prefix: string): Changes {
+/** Watches the changes below some prefixes, and reconnects when the stream ends. */
+export function useChanges(prefixes: readonly string[]): Changes {
   const [problem, setProblem] = useState<string>();
   const [isOpen, setOpen] = useState(false);
   const [gapAt, setGapAt] = useState<string>();
@@ -56,15 +54,15 @@ export function useChanges(prefix: string): Changes {
     /** The next revision to watch. 0 starts at the current one. */
     let next = 0n;
     const listen = async () => {
-      const range = { range: { case: "prefix", value: prefix } } as const;
       // Drop the events of a partly received revision, because the node sends all of them again.
       if (next > 0n) newest.current = newest.current.filter(({ entry }) => entry.modRevision < next);
-      const missedUpTo = next > 0n ? (await peek(prefix, signal)).revision : 0n;
-      const watch = (call: CallOptions) => kv.watch({ range, fromRevision: next }, call);
-      for await (const { events, revision } of untilSilent(watch, signal, SILENCE)) {
+      const missedUpTo = next > 0n ? (await peek(prefixes[0] ?? "", signal)).revision : 0n;
+      for await (const { events, revision } of watchPrefixes(prefixes, next, signal)) {
         setOpen(true);
         setProblem(undefined);
-        newest.current = [...linesOf(events, missedUpTo).reverse(), ...newest.current].slice(0, KEPT);
+        newest.current = [...linesOf(events, missedUpTo).reverse(), ...newest.current]
+          .sort((a, b) => Number(b.entry.modRevision - a.entry.modRevision))
+          .slice(0, KEPT);
         const change = {
           keys: createdOrDeleted(events),
           deleted: deletedBy(events),
@@ -95,7 +93,7 @@ export function useChanges(prefix: string): Changes {
     };
     void follow();
     return () => end.abort();
-  }, [prefix]);
+  }, [prefixes.join("\0")]);
   return { newest, isOpen, problem, gapAt, listeners };
 }
 

@@ -99,7 +99,7 @@ test("a token limited to prefixes sees and creates only keys under them", async 
     });
   };
   const page = await openConsole(limited, "#/keys");
-  await page.says("Every change below shop/ is shown here from now on.");
+  await page.says("Every change below shop/, lock is shown here from now on.");
   await page.until(() => all("a").find((element) => nameOf(element) === "a"));
   expect(all("a").map(nameOf)).not.toContain("users/");
   await write("users/c", "not for them");
