@@ -6,8 +6,9 @@ import { remedyForClusters, spanClusters } from "../../admin/diagnosis/clusters.
 import { REFUSALS } from "../../admin/diagnosis/endpoint-remedy.js";
 import { isRunning } from "../../admin/diagnosis/group-view.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
-import { type NoHost, replicaCount } from "../../admin/hosts/survey.js";
+import type { NoHost } from "../../admin/hosts/survey.js";
 import { PlacementError } from "../../client/error.js";
+import { replicaCount } from "../../protocol/host-reports.js";
 import { addressesOf } from "../../protocol/node-addresses.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";

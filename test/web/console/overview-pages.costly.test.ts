@@ -1,4 +1,4 @@
-import type { MessageInitShape } from "@bufbuild/protobuf";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { h } from "preact";
 import { expect, test, vi } from "vitest";
@@ -6,6 +6,7 @@ import {
   AccessService,
   type ClusterResponseSchema,
   GroupState,
+  ProcessesResponseSchema,
   RaftHostService,
   RaftMetricsService,
   Role,
@@ -309,6 +310,7 @@ test("paginates unhealthy groups and shows the members of a group", async () => 
   ] as const) {
     await page.enter("Group ID", id);
     await page.until(() => show()?.disabled === !isId || undefined);
+    expect(page.text().includes("A group ID is a whole number")).toBe(!isId && id !== "");
   }
   await page.enter("Group ID", "7");
   await page.press("Show");
@@ -318,6 +320,43 @@ test("paginates unhealthy groups and shows the members of a group", async () => 
     { name: "Node 1h:1", Role: "leader", State: "running", Term: "1,234", Applied: "34", Lag: "1" },
     { name: "Node 2h:2", Role: "voter", State: "missing", "": "away" },
   ]);
+});
+
+/** Shows the findings for node 1, whose groups with these ids have failed. */
+async function openFindings(failedIds: readonly bigint[], deletions: { group: bigint }[] = []) {
+  const processes = [{ id: 1n, address: "h:1", metrics: { ...common, id: 1n }, groups: { running: 9 } }];
+  const nodes = create(ProcessesResponseSchema, { id: 1n, processes, directory: { deletions } });
+  const failed = (id: bigint) => ({
+    id,
+    processId: 1n,
+    state: GroupState.FAILED,
+    problem: "torn",
+    voters: [1n],
+  });
+  const page = await openPage((router) => {
+    router.service(RaftHostService, {
+      processes: () => nodes,
+      groups: () => ({ groups: failedIds.map(failed) }),
+    });
+  });
+  const { GroupFindings } = await import("../../../src/web/console/groups/group-findings.js");
+  page.show(h(GroupFindings, { nodes }));
+  return page;
+}
+
+test("gives no advice on the leftover replica of a deleted group", async () => {
+  const page = await openFindings([5n, 6n], [{ group: 6n }]);
+  await page.says("Group 5:");
+  expect(page.text()).not.toMatch(/Groups? [\d, ]*6/);
+});
+
+test("keeps the list of a finding open while its groups change", async () => {
+  const failedIds = [5n, 6n];
+  const page = await openFindings(failedIds);
+  await page.press("List 2 groups");
+  failedIds.push(7n);
+  await page.says("Groups 5, 6, 7:");
+  expect(all("a").map(textOf)).toEqual(["5", "6", "7"]);
 });
 
 test("shows a paused backfill with its row and error as text", async () => {

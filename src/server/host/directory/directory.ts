@@ -10,6 +10,7 @@ import {
   ProcessDirectorySchema,
   ProcessState,
 } from "../../../gen/service_pb.js";
+import { deletedGroups } from "../../../protocol/host-reports.js";
 import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import { requireDialable } from "../../../rpc/dialing/address.js";
@@ -21,14 +22,7 @@ import { advertisedAddress } from "../../process/addresses.js";
 import { directoryFile } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { type MemberList, readId } from "../../process/node-options.js";
-import {
-  deletedGroups,
-  MAX_ZONE_LENGTH,
-  mergeDeletions,
-  mergeEntries,
-  mergeSummaries,
-  newerOperation,
-} from "./entries.js";
+import { MAX_ZONE_LENGTH, mergeDeletions, mergeEntries, mergeSummaries, newerOperation } from "./entries.js";
 
 export interface DirectoryOptions {
   readonly zone: string;

@@ -64,11 +64,6 @@ export function mergeSummaries(records: readonly NodeGroups[]): NodeGroups[] {
   return sortedIds(newest.keys()).flatMap((id) => newest.get(id) ?? []);
 }
 
-/** Returns the groups that are deleted in the whole cluster. */
-export function deletedGroups(deletions: readonly GroupDeletion[] = []): ReadonlySet<GroupId> {
-  return new Set(deletions.flatMap(({ group, revoked }) => (revoked ? [] : group)));
-}
-
 export function newerOperation(
   known: OperationRecord | undefined,
   other: OperationRecord | undefined,

@@ -7,6 +7,7 @@ import { linkTo } from "../router.js";
 /** @param shown the id of the group on display, or an empty string if there is none */
 export function GroupSearch({ shown }: { readonly shown: string }) {
   const [text, setText] = useState(shown);
+  const isValid = parseId(text.trim()) !== undefined;
   const submit = (event: Event) => {
     event.preventDefault();
     location.hash = linkTo("groups", text.trim());
@@ -21,9 +22,12 @@ export function GroupSearch({ shown }: { readonly shown: string }) {
         value={text}
         onInput={(event) => setText(event.currentTarget.value)}
       />
-      <button type="submit" disabled={parseId(text.trim()) === undefined}>
+      <button type="submit" disabled={!isValid}>
         Show
       </button>
+      {!isValid && text.trim() !== "" && (
+        <span class="bad-text">A group ID is a whole number below 2⁶⁴.</span>
+      )}
       {shown !== "" && <a href={linkTo("groups")}>All groups</a>}
     </form>
   );

@@ -42,7 +42,7 @@ export function UnhealthyGroups({ led, isUnreachable }: UnhealthyGroupsProps) {
     return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
   const { page, from } = response;
   const groups = [...Map.groupBy(page.groups, ({ id }) => id)];
-  const leaders = <p class="muted">{count(led)} groups have a leader.</p>;
+  const leaders = <p class="muted">{led === 1 ? "1 group has" : `${count(led)} groups have`} a leader.</p>;
   if (groups.length === 0 && from === 0n) {
     if (isUnreachable) return null;
     if (problem !== undefined) return <AsOf polled={polled} />;
