@@ -108,8 +108,9 @@ test("the compiler asks a lone bound with several values for its prefix", () => 
         short: ({ notes }) => notes.count({ start: ["a"] }),
         untyped: ({ notes }) => notes.count({ start: JSON.parse("1") }),
       },
-      views: { since: () => ({ notes: { start: ["a", 1] } }) },
     });
+    const notes = table<[string, number], string>();
+    defineDatabase({ tables: { notes }, commands: {}, views: { since: () => ({ notes: { start: ["a", 1] } }) } });
   `);
   expect(errors).toEqual(
     Array(4).fill(expect.stringContaining("a lone bound with several values needs a prefix")),

@@ -39,7 +39,7 @@ export interface PoisonGuardParts {
   readonly log: Pick<DurableLog, "storage">;
   readonly snapshots: Pick<SnapshotStore, "latest">;
   readonly stateMachine: HookedMachine;
-  readonly traits: Pick<MachineTraits, "resultOfSkipped">;
+  readonly traits: Pick<MachineTraits, "resultOfSkipped" | "hadUndeclaredNames">;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -106,7 +106,10 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 
   applied(index: LogIndex): void {
-    this.#mark.raise(index, this.parts.stateMachine.effects);
+    const { stateMachine, traits } = this.parts;
+    // Such a state is not saved either, so that a rollback can apply its commands with the earlier handlers.
+    const mayBeRolledBack = this.hasReplayed && traits.hadUndeclaredNames();
+    this.#mark.raise(index, mayBeRolledBack ? undefined : stateMachine.effects);
   }
 
   holdsAfter(error: unknown): boolean {

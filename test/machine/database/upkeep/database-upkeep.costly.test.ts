@@ -242,7 +242,12 @@ test.each([2n ** 64n, new Date(Number.NaN), Number.NaN, null])(
   async (due) => {
     await using cluster = await testCluster({ machine: withIndex, upgradeFrom: withoutIndex, size: 1 });
     await cluster.node(1).commands.write([1, 2].map((key) => [key, Object({ queue: "a", due })]));
-    await expect((await cluster.upgrade(1)).queries.keysIn("a")).rejects.toThrow("would miss the row 1");
+    const { queries, machine } = await cluster.upgrade(1);
+    // The query waits for the build.
+    await queries.keysIn("b");
+    expect(() => machine.state.jobs.index("byQueue").range({ prefix: ["a"] })).toThrow(
+      "would miss the row 1",
+    );
   },
 );
 
