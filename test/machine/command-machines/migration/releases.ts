@@ -128,7 +128,7 @@ export function asDatabase(previous?: Machine) {
     tables,
     ...handlers(100),
     ...(previous && { previous }),
-    ...(previous?.storage.openMemory && { migrate }),
+    ...(previous?.storage.openMemory && { migrate, drops: ["bank"] }),
   });
 }
 
