@@ -235,6 +235,7 @@ test("entries of format 1 replay by its rules, their keys still match, and later
   const next = defineDurableMachine({
     previous: machine,
     tables: { names: table<string, true>() },
+    drops: ["list"],
     *migrate({ names }, old) {
       for (const name of old.names) yield names.put(name, true);
     },
