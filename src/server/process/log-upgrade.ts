@@ -2,9 +2,10 @@
 // no agreement. The wait only keeps the way back open while the cluster is upgraded node by node.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { RaftMetricsService } from "../../gen/service_pb.js";
+import { PlacementCenterService, RaftMetricsService } from "../../gen/service_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { NEWEST_LOG_FORMAT } from "../../raft/storage/log/records/log-format.js";
+import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import type { Cancel } from "../../util/clock.js";
 import type { HostProcess } from "./host-process.js";
@@ -83,8 +84,21 @@ export class LogUpgrade {
       );
       return metrics.id === id && metrics.logFormat >= NEWEST_LOG_FORMAT;
     } catch (error) {
-      // A member without this service is another implementation of Raft, which is not upgraded with the others.
-      return ConnectError.from(error).code === Code.Unimplemented;
+      // A member without this service is another implementation of Raft, which is not upgraded with the others. But a proxy
+      // responds in the same way for a member that is stopped.
+      return ConnectError.from(error).code === Code.Unimplemented && (await this.#acceptsHeartbeat(address));
+    }
+  }
+
+  async #acceptsHeartbeat(address: string): Promise<boolean> {
+    const { options, dialer } = this.host;
+    const headers = { [CLUSTER_HEADER]: clusterHeader(options.clusterId), [FROM_HEADER]: `${options.id}` };
+    const { sendRaftMessage } = PlacementCenterService.method;
+    try {
+      await callUnary(dialer.dial(address), sendRaftMessage, {}, { headers, timeoutMs: RESPONSE_TIMEOUT_MS });
+      return true;
+    } catch {
+      return false;
     }
   }
 }

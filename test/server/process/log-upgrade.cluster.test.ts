@@ -1,11 +1,15 @@
 // A node keeps the format of the log that the last release reads, until every member of its cluster reads the newest one.
 
 import { once } from "node:events";
-import { createServer, type Http2Session } from "node:http2";
+import { createServer, type Http2Server, type Http2Session } from "node:http2";
 import { create } from "@bufbuild/protobuf";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { MetricsResponseSchema, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import {
+  MetricsResponseSchema,
+  PlacementCenterService,
+  RaftMetricsService,
+} from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
 import type { Routes } from "../../../src/rpc/calls/routing.js";
@@ -22,7 +26,7 @@ async function versionIn(dataDir: string): Promise<bigint | undefined> {
 }
 
 /** Serves only these routes at a member's address, until the test ends. */
-async function serveAt({ address }: TestAddress, routes: Routes): Promise<void> {
+async function serveAt({ address }: TestAddress, routes: Routes): Promise<Http2Server> {
   const [host, port] = address.split(":");
   const server = createServer(connectNodeAdapter({ routes }));
   const sessions = new Set<Http2Session>();
@@ -32,6 +36,7 @@ async function serveAt({ address }: TestAddress, routes: Routes): Promise<void> 
     server.close();
     for (const session of sessions) session.destroy();
   });
+  return server;
 }
 
 type Start = (at: TestAddress, members: readonly TestAddress[], dataDir: string) => Promise<unknown>;
@@ -76,10 +81,24 @@ describe.each([
 
 test("a member of another implementation does not keep the old format in use", async () => {
   const [own, other] = await addressesFor(2);
-  await serveAt(other, () => {});
+  const { sendRaftMessage } = PlacementCenterService.method;
+  await serveAt(other, (router) => void router.rpc(sendRaftMessage, () => ({})));
   const dataDir = temporaryFolder();
   await startEmbedded(own, [own, other], dataDir);
   await expect.poll(() => versionIn(dataDir), PATIENT).toBe(3n);
+});
+
+test("a node keeps its format while a proxy responds with 404 for a stopped member", async () => {
+  const [own, other] = await addressesFor(2);
+  const proxy = await serveAt(other, () => {});
+  let attempts = 0;
+  proxy.on("request", ({ url }) => {
+    if (url.endsWith(`/${RaftMetricsService.method.metrics.name}`)) attempts += 1;
+  });
+  const dataDir = temporaryFolder();
+  await startEmbedded(own, [own, other], dataDir);
+  await expect.poll(async () => attempts > 2 || (await versionIn(dataDir)) !== 1n, PATIENT).toBe(true);
+  expect(await versionIn(dataDir)).toBe(1n);
 });
 
 test("a node that waits to be added keeps the format of the last release", async () => {
