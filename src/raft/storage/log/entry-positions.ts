@@ -1,7 +1,7 @@
 // Maps one group's log indexes to sequence numbers in the shared log. Consecutively written entries are stored as one stretch, so a
 // long log that was written alone takes no more memory than a short one.
 
-import { type LogIndex, maxOf } from "../../core/types.js";
+import { type LogIndex, maxOf, minOf } from "../../core/types.js";
 import { type GroupEntryKey, sequenceIn } from "./records/group-keys.js";
 import { firstIndexOf } from "./records/run.js";
 
@@ -31,10 +31,11 @@ export class EntryPositions {
     return this.#base + BigInt((this.#stretches[next * 2] ?? this.#end) - 1);
   }
 
-  /** Whether any entry of this run belongs to the log. A run loses entries only at its two ends. */
-  hasAnyOf(run: GroupEntryKey): boolean {
+  /** Returns how many entries of this run belong to the log. A run loses entries only at its two ends. */
+  countOf(run: GroupEntryKey): number {
     const index = maxOf(firstIndexOf(run), this.#base + BigInt(this.#first));
-    return index <= run.index && this.at(index) === sequenceIn(run, index);
+    if (index > run.index || this.at(index) !== sequenceIn(run, index)) return 0;
+    return Number(minOf(run.index, this.lastInSequence(index)) - index) + 1;
   }
 
   /** Adds entries after the last one. If there are none, `index` may have any value. */

@@ -44,6 +44,8 @@ export class SharedLog {
   #storedBytes = 0;
   /** The dead entries that the last scan has left, because their runs have live ones too. They must not cause the next scan. */
   #spared = 0;
+  /** Each group's part of the entries that the current or the last scan has spared. */
+  readonly #sparedOf = new Map<SharedGroup, number>();
   #walk: Walk | undefined;
 
   /** Records a run that was found while loading the file. */
@@ -81,7 +83,8 @@ export class SharedLog {
   }
 
   /** Applies a batch's changes to a group. Returns the sequence number of its first new entry. */
-  write({ positions }: SharedGroup, { entries, extent }: Pick<GroupChange, "entries" | "extent">): number {
+  write(group: SharedGroup, { entries, extent }: Pick<GroupChange, "entries" | "extent">): number {
+    const { positions } = group;
     const first = entries[0]?.index;
     const count = entries.length;
     const sequence = this.#next;
@@ -89,6 +92,7 @@ export class SharedLog {
     // Drop first, because the new entries may follow a snapshot that extends past the old ones.
     positions.dropBefore(extent.boundary.index + 1n);
     positions.truncateFrom(first ?? extent.last + 1n);
+    if (positions.size < before) this.#stopSparing(group);
     if (first !== undefined) positions.append(first, sequence, count);
     this.#live += positions.size - before;
     this.#next += count;
@@ -102,7 +106,9 @@ export class SharedLog {
   }
 
   remove(groupId: GroupId): void {
-    this.#live -= this.#groups.get(groupId)?.positions.size ?? this.#kept.get(groupId) ?? 0;
+    const group = this.#groups.get(groupId);
+    if (group !== undefined) this.#stopSparing(group);
+    this.#live -= group?.positions.size ?? this.#kept.get(groupId) ?? 0;
     this.#groups.delete(groupId);
     this.#kept.delete(groupId);
   }
@@ -152,7 +158,10 @@ export class SharedLog {
       if (run?.kind !== "entry" || run.sequence >= walk.end) break;
       looks -= 1;
       walk.from = run.sequence + 1;
-      if (this.isAlive(run)) continue;
+      if (this.isAlive(run)) {
+        this.#spare(run);
+        continue;
+      }
       deleted += run.count;
       if (dead.push(key) === limit) break;
     }
@@ -166,20 +175,41 @@ export class SharedLog {
     return dead;
   }
 
+  #spare(run: GroupEntryKey): void {
+    const group = this.#groups.get(run.groupId);
+    if (group === undefined) return;
+    const dead = run.count - group.positions.countOf(run);
+    if (dead > 0) this.#sparedOf.set(group, (this.#sparedOf.get(group) ?? 0) + dead);
+  }
+
+  /** The group has lost entries, so the runs that were spared for them may be dead by now. */
+  #stopSparing(group: SharedGroup): void {
+    const entries = this.#sparedOf.get(group) ?? 0;
+    this.#sparedOf.delete(group);
+    if (this.#walk === undefined) this.#spared = Math.max(0, this.#spared - entries);
+    else this.#walk.left -= entries;
+  }
+
+  #spareNothing(): void {
+    this.#spared = 0;
+    this.#sparedOf.clear();
+  }
+
   #newWalk(): Walk {
+    this.#spareNothing();
     return { from: 0, end: this.#next, left: this.#stored - this.#live };
   }
 
   /** Whether an entry of this run still belongs to a log. */
   isAlive(run: GroupEntryKey): boolean {
-    return this.#kept.has(run.groupId) || this.positionsOf(run.groupId)?.hasAnyOf(run) === true;
+    return this.#kept.has(run.groupId) || (this.positionsOf(run.groupId)?.countOf(run) ?? 0) > 0;
   }
 
   /** Records that the file was replaced by one with `stored` entries. */
   moved(stored: number): void {
     this.#storedBytes = stored * this.#entryBytes;
     this.#stored = stored;
-    this.#spared = 0;
+    this.#spareNothing();
     this.#walk = undefined;
   }
 

@@ -136,6 +136,13 @@ class Harness {
     for (const key of keys) this.#database.delete(key.toString("latin1"));
   }
 
+  /** Entries that count as dead cause a walk, so a run that could be deleted must count. */
+  checkDeadCount(): void {
+    const liveKeys = new Set([...this.#groups.values()].flatMap(({ keys }) => keys));
+    const deadRuns = this.#stored().filter((run) => !liveKeys.has(nameOf(run)));
+    expect(this.#log.dead).toBeGreaterThanOrEqual(deadRuns.reduce((sum, { count }) => sum + count, 0));
+  }
+
   /** Deletes all dead keys, and checks that exactly the live entries remain. */
   finish(): void {
     // Entries that died behind a running walk are found by the next one.
@@ -172,7 +179,10 @@ test("deletes all dead keys and no live ones", async () => {
   await fc.assert(
     fc.property(fc.array(step, { maxLength: 80, size: "max" }), (steps) => {
       const harness = new Harness();
-      for (const next of steps) harness.run(next);
+      for (const next of steps) {
+        harness.run(next);
+        harness.checkDeadCount();
+      }
       harness.finish();
     }),
     propertyRuns(150),
@@ -195,16 +205,33 @@ test.each([
   expect([log.dead, log.isCollecting]).toEqual([given.dead, given.isWorthwhile]);
 });
 
-test("dead entries that share their runs with live ones cause one walk only", () => {
-  const log = new SharedLog();
-  const group = log.groupOf(1n);
-  const extent = (dead: bigint) => ({ boundary: { index: dead, term: 1n }, last: 100n });
-  log.write(group, { entries: entriesOf(1, 100, 1), extent: extent(0n) });
-  log.grew(100 * ENTRY_BYTES);
-  log.write(group, { entries: [], extent: extent(99n) });
-  expect(log.isCollecting).toBe(true);
-  expect(log.collect(10, () => [groupEntryKey(100, 1n, 100n, 100)])).toEqual([]);
-  expect([log.isCollecting, log.dead]).toEqual([false, 0]);
+describe("dead entries that share their run with a live one", () => {
+  const compact = (log: SharedLog, index: bigint) =>
+    log.write(log.groupOf(1n), { entries: [], extent: { boundary: { index, term: 1n }, last: 100n } });
+  const afterWalk = (): SharedLog => {
+    const log = new SharedLog();
+    const extent = { boundary: { index: 0n, term: 1n }, last: 100n };
+    log.write(log.groupOf(1n), { entries: entriesOf(1, 100, 1), extent });
+    log.grew(100 * ENTRY_BYTES);
+    compact(log, 99n);
+    expect(log.isCollecting).toBe(true);
+    expect(log.collect(10, () => [groupEntryKey(100, 1n, 100n, 100)])).toEqual([]);
+    return log;
+  };
+
+  test("cause one walk only", () => {
+    const log = afterWalk();
+    expect([log.isCollecting, log.dead]).toEqual([false, 0]);
+  });
+
+  test.each([
+    ["that entry is compacted", (log: SharedLog) => compact(log, 100n)],
+    ["their group is removed", (log: SharedLog) => log.remove(1n)],
+  ])("cause another walk once %s", (_, change) => {
+    const log = afterWalk();
+    change(log);
+    expect([log.isCollecting, log.dead]).toEqual([true, 100]);
+  });
 });
 
 describe("a walk", () => {
