@@ -293,6 +293,9 @@ test("a scan selects by prefix, bounds and index, over many pages", async () => 
       lines: [],
       notes: expect.stringMatching(/^warning: .* type/),
     });
+  expect(keysIn(await lines("scan", "notes", "--from", '["eu",2]'))).toEqual(['["eu",2]', '["us",1]']);
+  await service.writeRows({ table: "notes", rows: [put("7", "0")] });
+  expect(keysIn((await run("table", "scan", "notes", "--to", '["eu",2]')).lines)).toEqual(["7", '["eu",1]']);
   expect((await lines("list")).slice(1)).toEqual([
     expect.stringMatching(/^jobs +yes +byQueue\(queue\), byDue\(due\)$/),
     "notes  yes",
