@@ -1,5 +1,7 @@
 // Two clients with one fixed client_id send different requests under the same number.
 
+import { fromJson, type JsonValue } from "@bufbuild/protobuf";
+import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, test } from "vitest";
@@ -39,4 +41,27 @@ test.each<[string, Machine]>([
     await expect(send(address, "ada", "key")).rejects.toThrow(REFUSAL);
     expect(await send(address, "ada")).toBe(first);
   }
+});
+
+const sendJson = async (address: string, input: JsonValue): Promise<string> => {
+  const argument = { case: "input", value: fromJson(ValueSchema, input) } as const;
+  const client = createClient(DatabaseService, transportTo(address));
+  return (await client.command({ name: "add", argument, id, asText: true }, { timeoutMs: 60_000 }))
+    .resultText;
+};
+
+test("a retry gets its result although the hook adds another value to each attempt", async () => {
+  let attempts = 0;
+  const input = z.object({ key: z.string(), note: z.string(), attempt: z.number() });
+  const { endpoints } = await startCluster(1, {
+    machine: defineDatabase({ tables: {}, commands: { add: { input, apply: (_, { attempt }) => attempt } } }),
+    expose: {
+      commands: ["add"],
+      authorize: (call) => ({ input: { ...Object(call.input), attempt: ++attempts } }),
+    },
+  });
+  const [address = ""] = endpoints;
+  const first = await sendJson(address, { key: "a", note: "b" });
+  expect(await sendJson(address, { note: "b", key: "a" })).toBe(first);
+  await expect(sendJson(address, { key: "c", note: "b" })).rejects.toThrow(REFUSAL);
 });

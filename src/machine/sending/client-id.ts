@@ -7,7 +7,13 @@ import type { WriteId } from "../ledger/sessions.js";
 /** The property is a symbol, because it is no option for applications. */
 export const CLIENT_ID = Symbol("client ID");
 
-export type OptionsWithId = CommandOptions & { readonly [CLIENT_ID]?: WriteId | undefined };
+/** Identifies the request that the client has sent under its ID. A command with an idempotency key has the fingerprint of its input. */
+export const REQUEST_FINGERPRINT = Symbol("request fingerprint");
+
+export type OptionsWithId = CommandOptions & {
+  readonly [CLIENT_ID]?: WriteId | undefined;
+  readonly [REQUEST_FINGERPRINT]?: string | undefined;
+};
 
 /** The ledger no longer shows whether a command with this ID was applied. Whoever has chosen the ID may choose another. */
 export class SessionExpired extends RaftNodeError {
