@@ -158,8 +158,11 @@ export class SelectionCursor {
 }
 
 /** Returns undefined for a range of the table itself. @throws NotYetReadable */
-function readyIndex({ catalog }: ViewedState, { index }: SelectedRange): StoredIndex | undefined {
-  return index && finishedIndex(catalog.read(), index, index.name, index.isGapless);
+function readyIndex(
+  { catalog }: ViewedState,
+  { index, needsGaps = false }: SelectedRange,
+): StoredIndex | undefined {
+  return index && finishedIndex(catalog.read(), index, index.name, needsGaps);
 }
 
 /** @throws NotYetReadable, or RaftNodeError `invalidArgument` if a range would miss a row that its index cannot hold */

@@ -86,6 +86,64 @@ test.each<[string, string, unknown, IndexOptions, IndexOptions | undefined]>([
   },
 );
 
+test("until the omitted rows are found, only the ranges that could span one wait", async () => {
+  const upgradeFrom = release({ nulls: "omit" });
+  const cluster = await testCluster({ size: 3, upgradeFrom, machine: release({}), logger: SILENT });
+  await cluster.node(1).commands.put(rowsWith("a", null));
+  await cluster.tick(5);
+  // Without a majority, the search cannot begin.
+  cluster.partition([1], [2, 3]);
+  const { queries } = await cluster.upgrade(1);
+  const stale = { consistency: "serializable", deadlineMs: 1_000 } as const;
+  for (const range of [
+    { prefix: ["a", 5] },
+    { prefix: ["a"], start: ["a", 0] },
+    { prefix: ["a"], end: ["a", new Date(9)] },
+    { start: ["a", 0], end: ["a", 9] },
+  ])
+    expect(await queries.count(range, stale)).toBe(1);
+  for (const range of [
+    {},
+    { prefix: ["a"] },
+    { prefix: ["a"], start: ["a"] },
+    { prefix: ["a"], start: ["a", 0n] },
+    { prefix: [], end: ["az", 9] },
+    { start: ["0", 0], end: ["az", 9] },
+  ])
+    await expect(queries.count(range, stale)).rejects.toThrow("still being built");
+});
+
+test("each index of a table finds its own omitted rows", async () => {
+  const withNulls = (options: IndexOptions) =>
+    defineDatabase({
+      tables: {
+        rows: table<number, unknown>()
+          .index("a", ["tenant", "a"], options)
+          .index("b", ["tenant", "b"], options),
+      },
+      commands: {
+        fill: {
+          input: z.number(),
+          apply({ rows }, count) {
+            for (let key = 0; key < count; key += 1)
+              rows.put(key, { tenant: key, a: key === 1 ? null : 0, b: key === 2_099 ? null : 0 });
+          },
+        },
+      },
+      queries: {
+        count: ({ rows }, [name, tenant]: ["a" | "b", number]) =>
+          rows.index(name).count({ prefix: [tenant] }),
+      },
+    });
+  const upgradeFrom = withNulls({ nulls: "omit" });
+  const cluster = await testCluster({ size: 1, upgradeFrom, machine: withNulls({}), logger: SILENT });
+  await cluster.node(1).commands.fill(2_100);
+  const { queries } = await cluster.upgrade(1);
+  await expect(queries.count(["b", 2_099])).rejects.toThrow("would miss the row 2099");
+  await expect(queries.count(["a", 1])).rejects.toThrow("would miss the row 1");
+  expect([await queries.count(["a", 2_099]), await queries.count(["b", 1])]).toEqual([1, 1]);
+});
+
 test("a lower bound does not miss a bigint beyond 64 bits", async () => {
   const { node } = await start(rowsWith("a", 2n ** 70n));
   await expect(node.queries.count({ prefix: ["a"], start: ["a", 1n] })).rejects.toThrow(

@@ -2,10 +2,12 @@
 // Only the program knows whether a range should include such a row, so a range that spans one fails. Each gap has a record behind
 // those of its index. Its key begins with the values that precede the missing one, which are called its head.
 
+import { isDeepStrictEqual } from "node:util";
 import { isObject } from "../../../protocol/values/object-kinds.js";
 import { decodeValue } from "../../../protocol/values/plain-data.js";
 import type { StateRecord } from "../../records.js";
 import { rowName } from "../../tables/key-text.js";
+import type { CheckedRange } from "../../tables/range-options.js";
 import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../../tables/table.js";
 import { encodePart } from "../../tables/table-keys.js";
 import type { Catalog, IndexSpec, StoredIndex } from "../catalog.js";
@@ -56,6 +58,21 @@ export function areGapsKnown({ declarations }: Catalog, { gaps }: StoredIndex): 
   if (declarations.some(({ gapless }) => gapless === undefined))
     return declarations.some(({ gapless }) => gapless !== undefined);
   return gaps !== undefined && gaps.cursor === undefined;
+}
+
+/**
+ * Whether a range has to wait until the gaps are known. One that is cut from a single head by a bound on the last field spans no
+ * head. Only bigints can be too large for an index, so a range of other values does not look for those.
+ */
+export function maySpanGap({ fields }: Pick<IndexSpec, "fields">, range: CheckedRange): boolean {
+  const last = fields.length - 1;
+  const prefix: readonly unknown[] = Array.isArray(range.prefix) ? range.prefix : [];
+  if (prefix.length > last) return false;
+  const bounds = [range.start, range.end].filter(Array.isArray).filter(({ length }) => length > last);
+  if (bounds.some((bound) => typeof bound[last] === "bigint")) return true;
+  const heads = bounds.map((bound) => bound.slice(0, last));
+  if (prefix.length === last) return !heads.some((head) => isDeepStrictEqual(head, prefix));
+  return heads.length < 2 || !isDeepStrictEqual(heads[0], heads[1]);
 }
 
 /** Describes a gap whose whole head the range spans. A bound on the missing field selects no such row, as in SQL. */

@@ -8,17 +8,17 @@ import { areGapsKnown } from "./index-gaps.js";
 let interruption: NotYetReadable | undefined;
 
 /**
- * @param isGapless whether the reader is going to look for gaps
+ * @param needsGaps whether the range may span a row that the index must not omit
  * @throws NotYetReadable until the index is complete
  */
 export function finishedIndex(
   catalog: Catalog,
   spec: IndexSpec,
   name: string,
-  isGapless: boolean,
+  needsGaps: boolean,
 ): StoredIndex {
   const index = findIndex(catalog, spec);
-  if (index?.state === "ready" && (!isGapless || areGapsKnown(catalog, index))) return index;
+  if (index?.state === "ready" && (!needsGaps || areGapsKnown(catalog, index))) return index;
   interruption = new NotYetReadable(`the index ${name} of table ${spec.table} is still being built`);
   throw interruption;
 }

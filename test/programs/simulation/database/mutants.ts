@@ -133,7 +133,7 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "index read while it is built",
     why: "a handler sees a part of the rows",
-    find: 'index?.state === "ready" && (!isGapless ||',
+    find: 'index?.state === "ready" && (!needsGaps ||',
     replace: "index !== undefined && (true ||",
   },
 ];
