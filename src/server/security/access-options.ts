@@ -136,6 +136,8 @@ export function plainAccessOptions(access: AccessOptions): AccessOptions {
 export function checkAccessOptions(access: AccessOptions): void {
   const problem = describeUnknownOption(access, { names: OPTION_NAMES, owner: "access", path: "access." });
   if (problem !== undefined) throw new AccessConfigInvalid(problem);
+  if (access.serviceRoles instanceof Map)
+    throw new AccessConfigInvalid("access.serviceRoles must be a plain object: pass Object.fromEntries(map)");
   for (const roles of Object.values(access.serviceRoles ?? {})) {
     if (Array.isArray(roles) && roles.every((role) => ACCESS_ROLES.includes(role))) continue;
     throw new AccessConfigInvalid(

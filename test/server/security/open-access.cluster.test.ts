@@ -191,6 +191,19 @@ test("a typo in serviceRoles keeps a node from starting, and a group of a host f
   await expect(host.createGroup({ id: 1, members })).rejects.toThrow(refusal);
 });
 
+test("serviceRoles that a node would ignore keep it from starting, and a group of a host from opening", async () => {
+  const { access, routes } = reserving(PlacementService.typeName);
+  const advice = "write access: { serviceRoles }";
+  await expect(startShop({ routes, ...access })).rejects.toThrow(advice);
+  await expect(startShop(Object({ routes, acess: access }))).rejects.toThrow(advice);
+  const serviceRoles = Object(new Map([[PlacementService.typeName, ["admin"]]]));
+  await expect(startShop({ routes, access: { serviceRoles } })).rejects.toThrow("Object.fromEntries");
+  const members = await addressesFor(1);
+  const host = await startHost(members[0], { machine: shop, group: () => ({ routes, access }) });
+  await expect(host.createGroup({ id: 1, members })).rejects.toThrow("as access: { serviceRoles }");
+  await startShop({ routes, access, ...access });
+});
+
 test("a node does not start if anonymous would open a service that serviceRoles reserves", async () => {
   const { access, routes } = reserving(PlacementService.typeName);
   await expect(startShop({ access: { ...access, anonymous: true }, routes })).rejects.toThrow(
