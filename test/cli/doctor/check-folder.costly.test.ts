@@ -23,11 +23,15 @@ import { MembershipRecordSchema } from "../../../src/gen/records/raft_pb.js";
 import { newConfState, newNormalEntry } from "../../../src/raft/core/messages.js";
 import type { StateOwner } from "../../../src/raft/runtime/ports/machine-hooks.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
+import { RECORD_KEYS } from "../../../src/raft/storage/log/records/keys.js";
+import { sealRecord } from "../../../src/raft/storage/log/records/record-codec.js";
+import { encodeIndex } from "../../../src/raft/storage/log/records/record-values.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
 import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { INDEX, newBackup, restoreOptions } from "../../admin/backup/backup-files.js";
+import { putRaw } from "../../raft/storage/stored-records.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../raft/storage/support.js";
 import { allowCommand, applyAll, inChunks, setCommand, snapshotBytes } from "../../store/kv/support.js";
 import { addDesktopFiles } from "../../support/desktop-files.js";
@@ -356,6 +360,19 @@ test("advice that contains a semicolon is kept whole", async () => {
   expect(await checkFolder(data, quiet)).toContainEqual(
     expect.objectContaining({ says: "f: torn", advice: "stop it; move it away" }),
   );
+});
+
+test("advises the newer version for a log in a newer format, and no repair", async () => {
+  const data = await restoredNode();
+  const format = sealRecord(RECORD_KEYS.format, encodeIndex(5n));
+  await putRaw(join(data, "log", "raft.mdb"), undefined, Buffer.from(RECORD_KEYS.format), format);
+  const findings = await checkFolder(data, quiet);
+  expect(findings.filter(({ severity, check }) => severity !== "ok" && check !== "disk")).toMatchObject([
+    {
+      says: expect.stringContaining("the log has format version 5"),
+      advice: expect.stringMatching(/^use the program version that wrote it/),
+    },
+  ]);
 });
 
 test("an unreadable log does not hide the other findings and their advice", async () => {

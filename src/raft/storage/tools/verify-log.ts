@@ -8,7 +8,6 @@ import { loadOpenLog } from "../log/loading/load-log.js";
 import { contradictions } from "../log/loading/record-consistency.js";
 import { GROUPS_DATABASE, groupKeyName } from "../log/records/group-keys.js";
 import { ENTRIES_DATABASE, entryKeyName, RECORD_KEYS, runKeyName } from "../log/records/keys.js";
-import { formatOf, unknownFormat } from "../log/records/log-format.js";
 import type { LogPosition } from "../log/records/record-values.js";
 import { StorageFault } from "../storage-fault.js";
 import type { LogInspector } from "./inspect-log.js";
@@ -127,10 +126,6 @@ class LogScan {
 
   checkRecords(): void {
     const { records } = this.#inspector;
-    const { formatVersion } = records;
-    if (formatVersion !== undefined && formatOf(formatVersion) === undefined) {
-      this.#add({ place: RECORD_KEYS.format, problem: unknownFormat(formatVersion) });
-    }
     for (const { key, problem } of contradictions(records)) this.#add({ place: key, problem });
     // A node accepts this: it results from a crash during a snapshot installation, and the next start fixes it.
     const { lastIndex, membership } = records;

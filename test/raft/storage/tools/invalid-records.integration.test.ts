@@ -146,12 +146,6 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
     ["/raft/conf_state: the membership is as of index 10, but the log ends at 9"],
   ],
   [
-    "a newer format",
-    [sealed(RECORD_KEYS.format, encodeIndex(5n))],
-    ["all: version at /raft/format"],
-    ["/raft/format: the log has format version 5, this program reads versions 1 to 4"],
-  ],
-  [
     "no identity",
     [record(RECORD_KEYS.identity)],
     ["all: inconsistent at /raft/identity"],
@@ -327,6 +321,12 @@ describe("a node", () => {
 });
 
 describe("the inspector", () => {
+  test.each([0n, 7n])("refuses a newer format as a node does, not as damage: group %i", async (group) => {
+    const file = await fileWith(sealed(RECORD_KEYS.format, encodeIndex(5n)), entry(6n, JUNK));
+    expect(await refusalsOf(file)).toEqual(["all: version at /raft/format"]);
+    await expect(inspect(file, group)).rejects.toMatchObject({ code: "version", key: RECORD_KEYS.format });
+  });
+
   test("shows the requested group's records and lists all groups", async () => {
     const own = [RECORD_KEYS.snapshot, RECORD_KEYS.confState, RECORD_KEYS.hardState].map((key) =>
       record(key),

@@ -1,5 +1,8 @@
 // The format of the log's file, and the version that names it. A program refuses a version that it does not know.
 
+import { StorageFault } from "../../storage-fault.js";
+import { RECORD_KEYS } from "./keys.js";
+
 export interface LogFormat {
   /** Whether the file may hold groups other than group 0. */
   readonly hasGroups: boolean;
@@ -26,7 +29,12 @@ export function formatOf(version: bigint): LogFormat | undefined {
   return FORMATS[Number(version) - 1];
 }
 
-/** Says why this program cannot read a log of this version. */
-export function unknownFormat(version: bigint): string {
-  return `the log has format version ${version}, this program reads versions 1 to ${NEWEST_LOG_FORMAT}`;
+/** Creates the fault for a log whose version this program cannot read. */
+export function unknownFormat(file: string, version: bigint): StorageFault {
+  return new StorageFault("version", {
+    file,
+    key: RECORD_KEYS.format,
+    problem: `the log has format version ${version}, this program reads versions 1 to ${NEWEST_LOG_FORMAT}`,
+    remedy: "use the program version that wrote it, or one that migrates it",
+  });
 }
