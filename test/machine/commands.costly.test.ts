@@ -267,24 +267,25 @@ describe.each(LIST_KINDS)("in %s", (_, define) => {
     expect(await commands.context(undefined, { idempotencyKey: "k" })).toEqual(first);
   });
 
-  test("a key ages by the elapsed time, although a clock is a year ahead now and then", async () => {
-    const { commands, world } = await standalone(machine);
+  test("a key ages by the elapsed time after a clock was a year ahead, and not by the skew of clocks", async () => {
+    const { commands, world, stateMachine } = await standalone(machine);
     world.format = formatWith("correctedClock");
-    const sendAt = (timeMs: number, idempotencyKey?: string) => {
-      world.timeMs = timeMs;
+    const sendAt = (minutes: number, idempotencyKey?: string) => {
+      world.timeMs = NOW + minutes * 60_000;
       return commands.context(undefined, { idempotencyKey });
     };
-    await sendAt(NOW + 365 * DAY);
-    const first = await sendAt(NOW, "k");
-    const stepMs = 4 * 60_000;
-    for (let step = 1; step <= 350; step += 1) {
-      await sendAt(NOW + step * stepMs);
-      if (step % 2 === 0) await sendAt(NOW + 365 * DAY + step * stepMs);
-      await sendAt(NOW + step * stepMs);
-    }
-    expect(await sendAt(NOW + 350 * stepMs, "k")).toEqual(first);
-    for (let step = 351; step <= 361; step += 1) await sendAt(NOW + step * stepMs);
-    expect(await sendAt(NOW + 361 * stepMs, "k")).not.toEqual(first);
+    await sendAt(525_600);
+    const first = await sendAt(0, "k");
+    for (let round = 0; round < 150; round += 1)
+      for (const minutes of [525_600, 0, 5, -10, 0, 5]) await sendAt(minutes);
+    const restored = (await standalone(machine)).stateMachine;
+    await copyState(stateMachine, restored);
+    expect(await snapshotOf(restored)).toEqual(await snapshotOf(stateMachine));
+    // Keys do not age in the first hour.
+    for (let minutes = 8; minutes <= 1_480; minutes += 4) await sendAt(minutes);
+    expect(await sendAt(1_480, "k")).toEqual(first);
+    for (let minutes = 1_484; minutes <= 1_504; minutes += 4) await sendAt(minutes);
+    expect(await sendAt(1_504, "k")).not.toEqual(first);
   });
 
   test("a retry with an idempotency key matches whatever its encoding, and other input does not", async () => {
