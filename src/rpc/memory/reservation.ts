@@ -45,6 +45,11 @@ export function responseMemoryOf(context: object, purpose: "read" | "write"): Re
   return reservation;
 }
 
+/** Lets the server empty each message of a stream once it is encoded, so that a slow or idle reader holds only bytes. */
+export function markAsRead(context: object): void {
+  responseMemoryOf(context, "read");
+}
+
 const NO_PIECES: readonly Uint8Array[] = [];
 
 export class Reservation implements ResponseMemory {

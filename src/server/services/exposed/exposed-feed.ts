@@ -11,6 +11,7 @@ import { encodeValue } from "../../../protocol/values/plain-data.js";
 import type { LogIndex, NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { errorOfKind } from "../../../rpc/failure-detail.js";
+import { markAsRead } from "../../../rpc/memory/reservation.js";
 import { abortedWith } from "../../../util/aborted-with.js";
 import type { Clock } from "../../../util/clock.js";
 import { waitsFor } from "../../../util/delay.js";
@@ -82,6 +83,7 @@ export class ExposedFeeds {
     signal: AbortSignal,
   ): AsyncGenerator<FeedResponse> {
     const { replica, exposure, authorizer, clock, folders } = this.parts;
+    markAsRead(context);
     if (!isReadyFor(replica, request, folders())) await replica.calls.read(context, {}, () => {});
     replica.calls.requireMember();
     const selected = selectedTables(exposure, request.tables);
@@ -133,7 +135,8 @@ export async function* exposedChanges(
     const visible = visiblePart(change, exposure);
     if (visible === undefined) return { position };
     const encode = (): FeedResponse => ({ ...position, ...encoded(visible, asText) });
-    return { position, response: shared.get(`${change.index} ${form}`, encode) };
+    // The server empties the copy.
+    return { position, response: { ...shared.get(`${change.index} ${form}`, encode) } };
   };
   let position: Position = { index, ...(now !== undefined && { now }) };
   const progress = (): FeedResponse =>

@@ -1,5 +1,4 @@
-// Lets the feeds of a replica share the response for a change. Encoding it is most of a feed's work, and a slow reader holds it
-// for long: as a google.protobuf.Value, it can take thirty times the size of its text.
+// Lets the feeds of a replica share the response for a change. Encoding it is most of a feed's work.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { DatabaseChangesResponseSchema } from "../../../gen/service_pb.js";
@@ -9,7 +8,7 @@ export type FeedResponse = MessageInitShape<typeof DatabaseChangesResponseSchema
 const MAX_RESPONSES = 1_000;
 
 export class SharedResponses {
-  /** The oldest comes first. The references are weak, so a response takes memory only while a feed needs it. */
+  /** The oldest comes first. The references are weak, so a response takes memory only until the next full collection. */
   readonly #recent = new Map<string, WeakRef<FeedResponse>>();
 
   /** @param key identifies the change, and everything in a request that affects the response */

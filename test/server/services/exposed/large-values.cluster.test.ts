@@ -1,5 +1,7 @@
 // Inputs and results take many times the memory of their text once they are decoded. That must not end a node.
 
+import { once } from "node:events";
+import { connect } from "node:http2";
 import { fromJson, type JsonValue } from "@bufbuild/protobuf";
 import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
@@ -7,10 +9,10 @@ import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { DatabaseService } from "../../../../src/gen/service_pb.js";
-import { defineDatabase, type ExposeConfig } from "../../../../src/index.js";
+import { defineDatabase, type ExposeConfig, table } from "../../../../src/index.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { failureOf } from "../../../support/failure.js";
-import { kept } from "../../../support/garbage.js";
+import { collectGarbage, kept } from "../../../support/garbage.js";
 import { startCluster } from "../../../support/nodes.js";
 
 const zeros = (length: number): number[] => Array(length).fill(0);
@@ -142,6 +144,48 @@ test("whether a result is served as a Value does not depend on what the heap hol
   const client = clientOf(address);
   expect((await client.query(withText("zeros", 25_000))).result?.kind.case).toBe("listValue");
   await expect(client.query(withText("zeros", 30_000))).rejects.toThrow("set as_text");
+});
+
+test.each(["Changes", "View"])("stalled readers of %s hold no Values", async (method) => {
+  const lists = defineDatabase({
+    tables: { rows: table<number, number[][]>() },
+    commands: {
+      // This row takes about 5 MB as a Value.
+      put: {
+        input: z.int(),
+        apply: ({ rows }, key) =>
+          rows.put(
+            key,
+            zeros(13_000).map((zero) => [zero]),
+          ),
+      },
+    },
+    views: { row: (key: number) => ({ rows: { key } }) },
+  });
+  const { replica, address } = await startCluster(1, {
+    machine: lists,
+    expose: { changes: ["rows"], views: { row: { input: z.int() } } },
+  });
+  const session = connect(`http://${address}`, { settings: { initialWindowSize: 8_000 } });
+  onTestFinished(() => void session.destroy());
+  const heapAfterReader = async (key: number): Promise<number> => {
+    await replica.commands.put(key, { deadlineMs: 60_000 });
+    const request = { name: "row", inputText: `${key}`, after: `${replica.node.commit - 1n}` };
+    const stream = session.request({
+      ":method": "POST",
+      ":path": `/${DatabaseService.typeName}/${method}`,
+      "content-type": "application/connect+json",
+    });
+    const body = Buffer.from(`\0\0\0\0\0${JSON.stringify(request)}`);
+    body.writeUInt32BE(body.length - 5, 1);
+    await once(stream.end(body), "response");
+    await expect.poll(() => stream.readableLength).toBeGreaterThan(4_000);
+    collectGarbage();
+    return process.memoryUsage().heapUsed;
+  };
+  const before = await heapAfterReader(0);
+  for (const key of [1, 2, 3]) await heapAfterReader(key);
+  expect((await heapAfterReader(4)) - before).toBeLessThan(10_000_000);
 });
 
 test("an input that is too deep for a Value is refused with the advice to send text", async () => {
