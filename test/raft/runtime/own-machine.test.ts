@@ -510,6 +510,14 @@ test.each([
   });
 });
 
+test("checkProposal can read a command as a Buffer", async () => {
+  const { host, node, machine } = await started();
+  const checked: string[] = [];
+  Object.assign(machine, { checkProposal: (command: Uint8Array) => void checked.push(command.toString()) });
+  await host.resultOf(node.propose(new TextEncoder().encode("cde").subarray(1, 2)));
+  expect(checked).toEqual(["d"]);
+});
+
 test("a command whose checkProposal returns a promise is refused", async () => {
   const { host, node, machine } = await started();
   Object.assign(machine, { checkProposal: () => Promise.reject(new Error("no such command")) });
