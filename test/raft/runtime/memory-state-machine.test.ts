@@ -348,6 +348,17 @@ describe("a state that consists only of functions", () => {
     }
   });
 
+  test("begins with what the program has put into its variable since the last machine was closed", async () => {
+    const variable = { text: "" };
+    const open = factoryOver(() => variable);
+    for (const seed of ["a", "b", "b", "c"]) {
+      variable.text = seed;
+      await using machine = open();
+      expect(applyOne(machine, "!")).toBe(`${seed}!`);
+    }
+    expect(applyOne(open(), "?")).toBe("c?");
+  });
+
   test.for(["open", "closed"])(
     "keeps its own variable that equals that of another %s machine",
     async (other) => {

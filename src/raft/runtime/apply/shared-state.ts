@@ -1,6 +1,8 @@
 // Notices that several machines keep their state in the same variable. A state that consists only of functions has its data in the
 // variables around them, which may belong to the module instead of to one call of the factory.
 
+import { hash } from "node:crypto";
+
 /** The parts of a `MemoryState` that show and replace its data. */
 export interface StateBytes {
   /** Returns undefined if the state cannot be saved yet. */
@@ -10,10 +12,11 @@ export interface StateBytes {
 
 /** The states whose functions have the same text, and therefore probably come from one factory. */
 interface Family {
-  /** The snapshot of the first state, before any command. */
-  readonly blank: Buffer;
+  /** The snapshot of a state as the program has set it up, before any command. */
+  blank: Buffer;
   readonly open: Set<StateBytes>;
-  lastClosed: StateBytes | undefined;
+  /** Set while none is open. The checksum is that of the data which it has left behind. */
+  lastClosed: { readonly state: StateBytes; readonly checksum: string | undefined } | undefined;
   /** How many more changes are compared. It is 0 once the states have proved to be separate, and the family then holds none. */
   checksLeft: number;
 }
@@ -35,7 +38,7 @@ export class SharedStateCheck {
 
   /**
    * Returns undefined for a state that needs no check. A variable that a closed machine has left behind is made blank again,
-   * because the new machine begins at index 0.
+   * because the new machine begins at index 0. One that the program has set since then stays as it is.
    * @throws TypeError if an open machine has its data in the same variable
    */
   static of(state: object, own: StateBytes): SharedStateCheck | undefined {
@@ -75,13 +78,18 @@ export class SharedStateCheck {
   }
 
   close(): void {
-    if (this.family.open.delete(this.own)) this.family.lastClosed = this.own;
+    const { own, family } = this;
+    if (!family.open.delete(own) || family.open.size > 0) return;
+    const leftBehind = own.save();
+    family.lastClosed = { state: own, checksum: leftBehind && hash("sha256", leftBehind) };
   }
 
   #join(current: Buffer): void {
     const { own, family } = this;
     const [open] = family.open;
-    const other = open ?? family.lastClosed;
+    const { lastClosed } = family;
+    const other = open ?? lastClosed?.state;
+    if (lastClosed !== undefined && lastClosed.checksum !== hash("sha256", current)) family.blank = current;
     family.open.add(own);
     family.lastClosed = undefined;
     if (other === undefined) return;
