@@ -18,14 +18,15 @@ export function cancellable<T>(
 ): AsyncGenerator<T> {
   const returned = new AbortController();
   async function* untilReturned() {
-    const ending = abortedWith(checkedSignal(signal, invalidArgument), returned.signal);
+    let ending: AbortController | undefined;
     try {
+      ending = abortedWith(checkedSignal(signal, invalidArgument), returned.signal);
       yield* run(ending);
     } catch (error) {
       if (!returned.signal.aborted) throw error;
     } finally {
-      ending.abort();
-      if (signal?.aborted === true) await nextTurn(systemClock);
+      ending?.abort();
+      if (!returned.signal.aborted) await nextTurn(systemClock);
     }
   }
   return interruptible(untilReturned(), () => returned.abort());

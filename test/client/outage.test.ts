@@ -1,5 +1,6 @@
 // While no node can be reached, one call of a client retries for all.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 import { REFUSED, type Reply, scriptedClient } from "./scripted-nodes.js";
 
@@ -71,5 +72,7 @@ test("closing the client ends the waiting calls", async () => {
   const { client, outcomes } = await duringOutage();
   await client.close();
   await vi.advanceTimersByTimeAsync(0);
+  // Most of so many failures let the event loop turn first.
+  await nextTurn();
   expect(outcomes).toMatchObject(Array(CALLS).fill({ reason: "aborted" }));
 });

@@ -1,5 +1,6 @@
 // Fake nodes that record each call and reply from a script. Only timers take time here, so timings are exact under fake timers.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import {
   create,
   type DescMessage,
@@ -15,8 +16,6 @@ import { PlacementClient, type PlacementClientOptions } from "../../src/client/s
 import { ErrorDetailSchema } from "../../src/gen/service_pb.js";
 import { ERROR_TABLE } from "../../src/protocol/connect-errors.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
-import { nextTurn } from "../../src/util/next-turn.js";
-import { systemClock } from "../../src/util/system-clock.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
 
 export interface SentCall {
@@ -95,8 +94,8 @@ export async function endOf(call: Promise<unknown>): Promise<unknown> {
   call.then(note, note);
   await vi.advanceTimersByTimeAsync(0);
   for (let timers = 0; outcomes.length === 0; timers += 1) {
-    // A call of a closed client fails in the next real turn of the event loop.
-    if (vi.getTimerCount() === 0) await nextTurn(systemClock).then(() => vi.advanceTimersByTimeAsync(0));
+    // After many failures, a call fails in the next real turn of the event loop.
+    if (vi.getTimerCount() === 0) await nextTurn().then(() => vi.advanceTimersByTimeAsync(0));
     if (outcomes.length > 0) break;
     if (vi.getTimerCount() === 0 || timers === MAX_TIMERS) throw new Error("the call does not end");
     await vi.advanceTimersToNextTimerAsync();

@@ -20,7 +20,7 @@ import type {
   ViewsOf,
 } from "../../protocol/views/view-types.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
+import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { rejectingLater } from "../../util/next-turn.js";
 import { systemClock } from "../../util/system-clock.js";
@@ -104,25 +104,21 @@ export function remoteDatabase<M extends TypedMachine, Expose = unknown>(
 ): RemoteDatabase<M, Expose>;
 export function remoteDatabase(transport: ClusterTransport, options: ClusterTransportOptions): object {
   const calls = new DatabaseCalls(transport, options.deadlineMs);
-  /** A call that fails without waiting for the network first lets the event loop turn. */
-  const yielding = <T>(limits: StateCallOptions | undefined, call: () => Promise<T>): Promise<T> =>
-    limits?.signal?.aborted === true || calls.isClosed
-      ? rejectingLater(systemClock, tryAsync(call))
-      : tryAsync(call);
+  const yielding = <T>(call: () => Promise<T>): Promise<T> => rejectingLater(systemClock, tryAsync(call));
   return {
     commands: byName((name) =>
       withIsRejection(name, (input: unknown, limits?: CommandOptions) =>
-        yielding(limits, () => calls.command(name, argumentOf(`command ${name}`, input), limits)),
+        yielding(() => calls.command(name, argumentOf(`command ${name}`, input), limits)),
       ),
     ),
     queries: byName((name) =>
       withIsRejection(name, (input: unknown, limits?: StateReadOptions) =>
-        yielding(limits, () => calls.query(name, argumentOf(`query ${name}`, input), limits)),
+        yielding(() => calls.query(name, argumentOf(`query ${name}`, input), limits)),
       ),
     ),
     views: byName(
       (name) => (input: unknown, limits?: ViewOptions) =>
-        yielding(limits, () => {
+        yielding(() => {
           const request = { name, argument: argumentOf(`view ${name}`, input) };
           return LiveView.open(name, new RemoteViewSource(calls, request, systemClock), limits);
         }),

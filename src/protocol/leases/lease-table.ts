@@ -26,7 +26,8 @@ export function leaseTable(source: LeaseSource): LeaseTable<unknown> {
     async hold(key, epoch, options) {
       const lease = leaseId(key, epoch);
       const holder = await startHolder(source, batches, lease, checked(options));
-      return new Lease(holder, (limits) => source.release(lease, limits));
+      const release: Release = async (limits) => source.release(lease, checked(limits));
+      return new Lease(holder, (limits) => rejectingLater(clock, release(limits)));
     },
     async whileHeld(key, epoch, work, options) {
       const lease = leaseId(key, epoch);
@@ -119,7 +120,7 @@ function checked(
   return options;
 }
 
-type Release = (options: StateCallOptions) => Promise<void>;
+type Release = (options: StateCallOptions | undefined) => Promise<void>;
 
 class Lease implements HeldLease {
   readonly #holder: LeaseHolder;
@@ -142,7 +143,7 @@ class Lease implements HeldLease {
 
   async release(options?: StateCallOptions): Promise<void> {
     this.#holder.lose("its holder has released it");
-    await this.#release(checked(options));
+    await this.#release(options);
   }
 
   abandon(): void {

@@ -10,6 +10,7 @@ import { type Backoff, backoffMs, fullBackoffMs } from "../../util/backoff.js";
 import type { Cancel, Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { interruptible } from "../../util/interruptible.js";
+import { nextTurn, rejectingLater } from "../../util/next-turn.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
 import { toError } from "../../util/thrown.js";
@@ -131,7 +132,11 @@ export class LiveView implements View {
     return this.#stream?.aborted === false && !this.#isLoading;
   }
 
-  async sync(options: StateReadOptions = {}): Promise<void> {
+  sync(options: StateReadOptions = {}): Promise<void> {
+    return rejectingLater(this.#source.clock, this.#sync(options));
+  }
+
+  async #sync(options: StateReadOptions): Promise<void> {
     const { clock } = this.#source;
     const { signal, deadlineMs = this.#source.deadlineMs } = checkedOptions(options);
     const endMs = clock.nowMs() + deadlineMs;
@@ -180,6 +185,7 @@ export class LiveView implements View {
     } finally {
       copy.observers.delete(backlog);
       loop.abort();
+      if (!left.aborted) await nextTurn(this.#source.clock);
     }
   }
 

@@ -1,13 +1,14 @@
 // The `whileLeader` tasks of a real node neither starve its event loop nor outlive it.
 
 import { once } from "node:events";
-import { setTimeout } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout } from "node:timers/promises";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { clusterTransport, connectDatabase, PlacementClient } from "../../../src/client.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { defineDatabase, table } from "../../../src/index.js";
 import type { LeaderContext } from "../../../src/machine/index.js";
+import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
 import { startCluster } from "../../support/nodes.js";
 
 const machine = defineDatabase({
@@ -22,7 +23,22 @@ async function drain(items: AsyncIterable<unknown>): Promise<void> {
   for await (const _ of items);
 }
 
-test("every call with an aborted signal lets the event loop turn before it ends", async () => {
+/** Returns the names of the calls that a loop can repeat many times, catching their errors, while the event loop stands still. */
+async function starving(calls: Record<string, () => Promise<unknown>>): Promise<string[]> {
+  const names: string[] = [];
+  for (const [name, call] of Object.entries(calls)) {
+    await nextTurn();
+    let hasTurned = false;
+    setImmediate(() => {
+      hasTurned = true;
+    });
+    for (let round = 0; round < 20 && !hasTurned; round += 1) await Promise.allSettled([call()]);
+    if (!hasTurned) names.push(name);
+  }
+  return names;
+}
+
+test("no loop around a call that ends at once starves the event loop", async () => {
   const { replica } = await startCluster(1, { machine });
   const { promise: started, resolve } = Promise.withResolvers<LeaderContext>();
   const task = replica.whileLeader(resolve);
@@ -36,6 +52,8 @@ test("every call with an aborted signal lets the event loop turn before it ends"
   ];
   onTestFinished(async () => void (await Promise.all([db.close(), transport.close(), store.close()])));
   const { node } = replica;
+  const view = await replica.views.all();
+  const kv = createClient(KvService, transport);
   const calls: Record<string, () => Promise<unknown>> = {
     sleep: () => sleep(1),
     write: () => replica.write("a", { signal }),
@@ -59,22 +77,39 @@ test("every call with an aborted signal lets the event loop turn before it ends"
     remoteQuery: () => db.queries.count(undefined, { signal }),
     remoteView: () => db.views.all(undefined, { signal }),
     remoteChanges: () => drain(db.changes({ signal })),
-    rpc: () => createClient(KvService, transport).get({ key: "a" }, { signal }),
+    sync: () => view.sync({ signal }),
+    rpc: () => kv.get({ key: "a" }, { signal }),
     get: () => store.get("a", { signal }),
     set: () => store.set("a", "b", { signal }),
     lock: () => store.lock("a", { signal }),
     watch: () => drain(store.watch({ key: "a" }, { signal })),
   };
-  const starving: string[] = [];
-  for (const [name, call] of Object.entries(calls)) {
-    let hasTurned = false;
-    setImmediate(() => {
-      hasTurned = true;
-    });
-    await Promise.allSettled([call()]);
-    if (!hasTurned) starving.push(name);
-  }
-  expect(starving).toEqual([]);
+  const invalid = { deadlineMs: -1 };
+  const headers = { [GROUP_HEADER]: "1" };
+  const invalidCalls: typeof calls = {
+    invalidCommand: () => db.commands.sweep(undefined, invalid),
+    invalidQuery: () => db.queries.count(undefined, invalid),
+    invalidView: () => db.views.all(undefined, invalid),
+    invalidRpc: () => kv.get({ key: "a" }, { headers }),
+    invalidStream: () => drain(kv.watch({}, { headers })),
+    invalidGet: () => store.get("a", invalid),
+    invalidRange: () => store.deleteRange({ prefix: "a" }, { limit: 0 }),
+    invalidEntries: () => drain(store.entries({ prefix: "a" }, invalid)),
+    invalidEndpoint: () => store.metrics("no address"),
+  };
+  expect(await starving({ ...calls, ...invalidCalls })).toEqual([]);
+
+  await Promise.all([view.close(), db.close(), transport.close(), store.close()]);
+  const closedCalls: typeof calls = {
+    sync: () => view.sync(),
+    differences: () => drain(view),
+    command: () => db.commands.sweep(),
+    changes: () => drain(db.changes()),
+    rpc: () => kv.get({ key: "a" }),
+    set: () => store.set("a", "b"),
+    watch: () => drain(store.watch({ key: "a" })),
+  };
+  expect(await starving(closedCalls)).toEqual([]);
 });
 
 test("close waits for a task that writes while it cleans up", async () => {
