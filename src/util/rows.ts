@@ -1,6 +1,8 @@
 // Rows of ordered tables, and the chunks in which they are scanned. Keys are binary strings, with one character for each byte, so
 // that JavaScript orders them as LMDB does.
 
+import { asBuffer } from "./bytes.js";
+
 export interface Bounds {
   /** Inclusive. */
   readonly start: string;
@@ -25,9 +27,7 @@ export interface Chunk<V> {
 export type RowKey = string | Uint8Array;
 
 export function binaryString(bytes: RowKey): string {
-  if (typeof bytes === "string") return bytes;
-  const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
-  return buffer.toString("latin1");
+  return typeof bytes === "string" ? bytes : asBuffer(bytes).toString("latin1");
 }
 
 export function bytesOf(binary: string): Buffer {

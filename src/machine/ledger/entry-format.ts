@@ -1,5 +1,6 @@
 // The log entries of a typed machine, and the outcomes that callers receive. docs/internals/file-formats.md describes the bytes.
 
+import { asBuffer } from "../../util/bytes.js";
 import { hasFeature } from "../formats.js";
 import type { Payload } from "../input/input.js";
 import { FINGERPRINT_BYTES } from "./fingerprint.js";
@@ -117,7 +118,7 @@ export function encodeEnableVersion(version: number): Uint8Array {
 
 /** Returns undefined if the bytes are not an entry of a typed machine. The payload shares its memory with `data`. */
 export function decodeEntry(data: Uint8Array): MachineEntry | undefined {
-  const bytes = Buffer.isBuffer(data) ? data : Buffer.from(data.buffer, data.byteOffset, data.length);
+  const bytes = asBuffer(data);
   if (data[0] === ENABLE_VERSION && data.length === 3)
     return { kind: "enableVersion", version: bytes.readUInt16BE(1) };
   if (data[0] === SETUP_OF_FORMAT_1 && data[1] === 0)
