@@ -8,12 +8,12 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../../src/machine/index.js";
 import { encodeMessage } from "../../../src/raft/core/index.js";
-import type { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
+import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { intercept } from "../../../src/testing/cluster/intercept.js";
 import { type MachineFactory, simulate, testCluster } from "../../../src/testing.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { type List, list } from "../machines.js";
+import { List, list } from "../machines.js";
 
 type ListMachine = MemoryStateMachine<List>;
 
@@ -38,6 +38,35 @@ test("a follower lacks its own write when that resolves, as a real one does, but
     expect(follower.machine.state.items).not.toContain(command);
   }
   expect(await follower.read(({ state }) => state.items)).toEqual(["a", "b", "c"]);
+});
+
+class CheckedList extends List {
+  readonly refused: string = "poison";
+
+  checkProposal(command: Buffer): void {
+    if (command.toString() === this.refused) throw new Error("no such command");
+  }
+}
+
+class CheckedMachine extends MemoryStateMachine<List> {
+  checkProposal(command: Uint8Array): void {
+    new CheckedList().checkProposal(Buffer.from(command));
+  }
+}
+
+test.for<[string, () => ListMachine]>([
+  ["a state in memory", () => new MemoryStateMachine(new CheckedList())],
+  ["a subclass of its machine", () => new CheckedMachine(Object.assign(new List(), { checkProposal() {} }))],
+])("checkProposal of %s keeps a command out of the log", async ([, machine]) => {
+  await using cluster = await testCluster({ machine });
+  const leader = await cluster.leader();
+  await expect(leader.write("poison")).rejects.toMatchObject({
+    code: "invalidArgument",
+    outcome: "notApplied",
+  });
+  await leader.write("a");
+  await cluster.tick(0);
+  expect(itemsOf(cluster)).toEqual(["a", "a", "a"]);
 });
 
 /** Holds a lock on its folder while it is open, and writes its text only in `flush` and `close`. */

@@ -1,7 +1,7 @@
 // The line in the log for an `apply` that throws says at which command.
 
 import { expect, test } from "vitest";
-import { MemoryStateMachine } from "../../../../src/raft/runtime/memory-state-machine.js";
+import { type MemoryState, MemoryStateMachine } from "../../../../src/raft/runtime/memory-state-machine.js";
 import type { StateMachine } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { testCluster } from "../../../../src/testing/cluster/start.js";
 import { TextStateMachine } from "../../../support/text-state-machine.js";
@@ -23,12 +23,19 @@ class Failing extends TextStateMachine {
 }
 
 const named = (commandName = nameOf) => Object.assign(new Failing(), { commandName });
-const inMemory = () => new MemoryStateMachine({ apply: failIfBad, snapshot: () => "", restore() {} });
+const inMemory = (hooks: Partial<MemoryState> = {}) =>
+  new MemoryStateMachine({ apply: failIfBad, snapshot: () => "", restore() {}, ...hooks });
 
 test.for<[string, () => StateMachine, string[], object]>([
   ["one command", named, ["bad"], { index: 3n, command: "bad" }],
   ["a batch", named, ["good", "bad", "good"], { index: 3n, lastIndex: 5n, command: "good, bad" }],
   ["a batch of a state in memory", inMemory, ["good", "bad", "good"], { index: 4n }],
+  [
+    "a named command in memory",
+    () => inMemory({ commandName: String }),
+    ["bad"],
+    { index: 3n, command: "bad" },
+  ],
   ["a command that has no name", () => named(() => expect.unreachable()), ["bad"], { index: 3n }],
 ])("the line for a failure of apply identifies %s", async ([, open, commands, fields]) => {
   const logger = new RecordingLogger();
