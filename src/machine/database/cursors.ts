@@ -1,6 +1,7 @@
 // Positions that travel as text. JSON and URLs turn numbers, bigints and dates into strings, which sort after all of those, so a page
 // would skip or repeat rows. A cursor keeps the types, and a string that may have lost its type is refused.
 
+import { invalid } from "../../raft/runtime/errors.js";
 import { hash32 } from "../../util/hash32.js";
 import { shown } from "../../util/shown.js";
 import { encodePart } from "../tables/table-keys.js";
@@ -23,13 +24,14 @@ export function encodeCursor(owner: string, position: string): string {
   return `${checksumOf(owner, position)}.${Buffer.from(position, "latin1").toString("base64url")}`;
 }
 
-/** Returns the position. @throws TypeError if the text is damaged, or is no cursor of this owner */
+/**
+ * Returns the position. A cursor comes from the program's caller, who would retry any other error.
+ * @throws RaftNodeError `invalidArgument` if the text is damaged, or is no cursor of this owner
+ */
 export function decodeCursor(owner: string, cursor: string): string {
   const position = Buffer.from(cursor.slice(cursor.indexOf(".") + 1), "base64url").toString("latin1");
   if (encodeCursor(owner, position) === cursor) return position;
-  throw new TypeError(
-    `after must be a [key, value] row, or cursor(row) of ${owner}, but is ${shown(cursor)}`,
-  );
+  throw invalid(`after must be a [key, value] row, or cursor(row) of ${owner}, but is ${shown(cursor)}`);
 }
 
 function checksumOf(owner: string, position: string): string {

@@ -19,6 +19,7 @@ const machine = defineDatabase({
   queries: {
     count: ({ stock }, item: string) =>
       stock.get(item) ?? reject("notFound", "no such item", { item, max: 7n }),
+    page: ({ stock }, after: string) => [...stock.range({ after })],
     thrown() {
       throw reject("unavailable");
     },
@@ -37,7 +38,7 @@ async function start() {
   const logError = vi.fn();
   const { replica, address } = await startCluster(1, {
     machine,
-    expose: { queries: { count: { input: z.string() }, thrown: {}, forgotten: {}, own: {} } },
+    expose: { queries: { count: { input: z.string() }, page: { input: z.string() }, thrown: {}, forgotten: {}, own: {} } },
     logger: { ...SILENT, error: logError },
   });
   const db = connectDatabase<typeof machine>({ endpoints: [address], ...PATIENT });
@@ -75,6 +76,13 @@ test("a rejection that is not returned, and a query's own error, stay hidden fro
     expect([code, message]).toEqual([Code.Internal, expect.not.stringContaining("secret")]);
   }
   expect(logError).toHaveBeenCalledTimes(2);
+});
+
+test("a damaged cursor is the caller's mistake, and no failure of the node", async () => {
+  const { replica, db, logError } = await start();
+  for (const { queries } of [replica, db])
+    await expect(queries.page("damaged")).rejects.toMatchObject({ code: "invalidArgument" });
+  expect(logError).not.toHaveBeenCalled();
 });
 
 test("a query receives only the state and its input", async () => {
