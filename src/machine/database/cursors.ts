@@ -10,7 +10,13 @@ import { encodePart } from "../tables/table-keys.js";
 const NUMERIC_TYPES = [0, 0n].map((value) => encodePart(value).charAt(0));
 export const STRING_TYPE = encodePart("").charAt(0);
 
-const NUMERIC_TEXT = /^(-?\d+(\.\d+)?(e[+-]\d+)?|-?Infinity|true|false)$/;
+/** How numbers, booleans and dates arrive from JSON, from the fields of a form, and from `toString` and `toUTCString`. */
+const CONVERTED_TEXTS = [
+  /^[+-]?(\d+(\.\d+)?|\.\d+)([eE][+-]?\d+)?$/,
+  /^(-?Infinity|true|false)$/,
+  /^(\d{4}|[+-]\d{6})-\d\d-\d\d($|[T ]\d\d:\d\d)/,
+  /^\w{3}(, \d\d \w{3}| \w{3} \d\d) \d{4} \d\d:\d\d:\d\d GMT/,
+];
 
 /** The rows of a table or an index, in their order. */
 export interface Order {
@@ -29,9 +35,22 @@ export function encodeCursor(owner: string, position: string): string {
  * @throws RaftNodeError `invalidArgument` if the text is damaged, or is no cursor of this owner
  */
 export function decodeCursor(owner: string, cursor: string): string {
-  const position = Buffer.from(cursor.slice(cursor.indexOf(".") + 1), "base64url").toString("latin1");
-  if (encodeCursor(owner, position) === cursor) return position;
+  const position = positionIn(owner, cursor);
+  if (position !== undefined) return position;
   throw invalid(`after must be a [key, value] row, or cursor(row) of ${owner}, but is ${shown(cursor)}`);
+}
+
+/** A cursor would pass for a string key, and select arbitrary rows. @throws TypeError */
+export function requireNoCursor(owner: string, bound: unknown): void {
+  if (typeof bound === "string" && positionIn(owner, bound) !== undefined)
+    throw new TypeError(`start and end must be keys, but ${shown(bound)} is a cursor: pass it as after`);
+}
+
+function positionIn(owner: string, text: string): string | undefined {
+  const dot = text.indexOf(".");
+  if (dot === -1) return undefined;
+  const position = Buffer.from(text.slice(dot + 1), "base64url").toString("latin1");
+  return encodeCursor(owner, position) === text ? position : undefined;
 }
 
 function checksumOf(owner: string, position: string): string {
@@ -54,7 +73,7 @@ export function requireStoredTypes(
 ): void {
   const values: readonly unknown[] = Array.isArray(given) ? given : [given];
   for (const [at, value] of values.entries()) {
-    if (typeof value !== "string" || !(NUMERIC_TEXT.test(value) || isDateInJson(value))) continue;
+    if (typeof value !== "string" || !CONVERTED_TEXTS.some((form) => form.test(value))) continue;
     const head = Array.isArray(given) ? order.encode(values.slice(0, at)) : "";
     if (option !== "after" && order.hasRowAt(head + STRING_TYPE)) continue;
     if (!NUMERIC_TYPES.some((type) => order.hasRowAt(head + type))) continue;

@@ -8,7 +8,7 @@ import type { DatabaseSchema } from "../machine.js";
 import type { DurableBackend, StateObserver } from "../state/durable-backend.js";
 import type { RecordSource } from "../state/record-store.js";
 import type { Selection } from "./selection.js";
-import { requireComplete } from "./selection-cursor.js";
+import { requireComplete, requireTypedBounds } from "./selection-cursor.js";
 import { BACKLOG_CHECK_BYTES, MAX_BACKLOG_BYTES } from "./view-limits.js";
 import { ViewReader } from "./view-reader.js";
 import { WriteRouter } from "./write-router.js";
@@ -49,6 +49,7 @@ export class OpenViews implements StateObserver {
         `${MAX_VIEWS} views are already open on this replica: close those that are unused, or add a node`,
       );
     const state = { catalog: new CatalogReader(backend.records), backend };
+    requireTypedBounds(state, selection);
     requireComplete(state, selection);
     const remove = (): void => {
       this.#readers.delete(reader);

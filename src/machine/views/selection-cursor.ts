@@ -6,6 +6,8 @@ import type { StreamUpdate } from "../../protocol/views/view-stream.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { CatalogReader, StoredIndex } from "../database/catalog.js";
+import { requireBoundTypes } from "../database/cursors.js";
+import { indexOrderOf, keyOrderOf } from "../database/database-table.js";
 import { describeGapIn } from "../database/indexes/index-gaps.js";
 import { positionOfRecord, rowsInIndex } from "../database/indexes/index-records.js";
 import { finishedIndex } from "../database/indexes/unfinished-index.js";
@@ -172,5 +174,22 @@ export function requireComplete(state: ViewedState, selection: Selection): void 
     if (index === undefined || range.index?.isGapless !== true) continue;
     const gap = describeGapIn(state.backend.access, index, range.index.name, range);
     if (gap !== undefined) throw invalid(gap);
+  }
+}
+
+/** @throws NotYetReadable, or RaftNodeError `invalidArgument` if a bound is a string that has lost its type */
+export function requireTypedBounds(state: ViewedState, selection: Selection): void {
+  const { access } = state.backend;
+  for (const range of selection) {
+    if (range.given === undefined) continue;
+    const index = readyIndex(state, range);
+    const order = index === undefined ? keyOrderOf(range.table, access) : indexOrderOf(index, access);
+    try {
+      requireBoundTypes(range.given, order);
+    } catch (error) {
+      throw error instanceof TypeError
+        ? invalid(`in a view of table ${range.table}, ${error.message}`)
+        : error;
+    }
   }
 }

@@ -38,7 +38,15 @@ async function start() {
   const logError = vi.fn();
   const { replica, address } = await startCluster(1, {
     machine,
-    expose: { queries: { count: { input: z.string() }, page: { input: z.string() }, thrown: {}, forgotten: {}, own: {} } },
+    expose: {
+      queries: {
+        count: { input: z.string() },
+        page: { input: z.string() },
+        thrown: {},
+        forgotten: {},
+        own: {},
+      },
+    },
     logger: { ...SILENT, error: logError },
   });
   const db = connectDatabase<typeof machine>({ endpoints: [address], ...PATIENT });

@@ -20,6 +20,7 @@ function release(options?: IndexOptions) {
         input: z.custom<Row[]>(),
         apply: ({ rows }, given) => given.map(([key, value]) => rows.put(key, value)),
       },
+      eraseKeys: { input: z.custom<object>(), apply: ({ rows }, range) => rows.deleteBatch(range) },
       erase: {
         input: z.custom<object>(),
         apply: ({ rows }, range) => rows.index("byTenant").deleteBatch(range),
@@ -39,6 +40,7 @@ function release(options?: IndexOptions) {
       },
     },
     views: {
+      select: (selection: object) => ({ rows: selection }),
       ofTenant: (tenant: string) => ({ rows: { ...(options && { index: "byTenant" }), prefix: [tenant] } }),
     },
   });
@@ -195,6 +197,32 @@ test("a cursor is refused if it is cut, or belongs to another order", async () =
   );
 });
 
+test("a cursor is refused as a bound, and in a command if it is damaged", async () => {
+  const { commands, queries } = (await start(MIXED)).node;
+  const [{ cursor } = expect.fail()] = await queries.page({});
+  for (const range of [{ start: cursor }, { end: cursor }])
+    await expect(queries.page(range)).rejects.toThrow("pass it as after");
+  await expect(commands.eraseKeys({ after: cursor.slice(1) })).rejects.toThrow("cursor(row) of rows");
+  expect(await queries.page({})).toHaveLength(MIXED.length);
+});
+
+test.each([
+  "2027-01-08",
+  "2027-01-08T17:20",
+  "2027-01-08 17:20:00+01",
+  "Fri Jan 08 2027 17:20:00 GMT+0100 (Central European Standard Time)",
+  "Fri, 08 Jan 2027 17:20:00 GMT",
+  ".5",
+  "+5",
+  "1E3",
+])("the bound %j is refused only where no row has a string", async (text) => {
+  const { node } = await start(rowsWith("a", 1));
+  const range = { prefix: ["a"], end: ["a", text] };
+  await expect(node.queries.count(range)).rejects.toThrow("end has the string");
+  await node.commands.put([[5, { tenant: "a", at: "text" }]]);
+  expect(await node.queries.count(range)).toBe(2);
+});
+
 test.each<[Record<string, unknown>, string]>([
   [{ after: ["1"] }, "after has the string"],
   [{ start: "1" }, "start has the string"],
@@ -208,4 +236,9 @@ test.each<[Record<string, unknown>, string]>([
   await expect(node.queries.page(range)).rejects.toThrow(message);
   if (!("isIndex" in range || "after" in range))
     await expect(node.scan("rows", Object(range))).rejects.toThrow(message);
+  if ("after" in range) return;
+  const { isIndex, ...bounds } = range;
+  const opening = node.views.select(isIndex === true ? { ...bounds, index: "byTenant" } : bounds);
+  await expect(opening).rejects.toThrow(message);
+  await expect(opening).rejects.toMatchObject({ code: "invalidArgument" });
 });

@@ -21,7 +21,7 @@ export const MAX_POSITION_BYTES = 896;
 const NULL = "\0";
 
 type Index = Pick<StoredIndex, "id" | "table" | "fields" | "nulls">;
-type Records = Pick<RecordAccess, "get" | "range" | "budget">;
+export type Records = Pick<RecordAccess, "get" | "range" | "budget">;
 
 export function indexPrefix({ id }: Pick<Index, "id">): string {
   return `${RecordKind.index}${id}\0`;
