@@ -10,10 +10,11 @@ import { encodePart } from "../tables/table-keys.js";
 const NUMERIC_TYPES = [0, 0n].map((value) => encodePart(value).charAt(0));
 export const STRING_TYPE = encodePart("").charAt(0);
 
-/** How numbers, booleans and dates arrive from JSON, from the fields of a form, and from `toString` and `toUTCString`. */
-const CONVERTED_TEXTS = [
+const NUMERIC_TEXT = /^(-?\d+(\.\d+)?(e[+-]\d+)?|-?Infinity|true|false)$/;
+
+/** How numbers and dates also arrive in a bound: from the fields of a form, and from `toString` and `toUTCString`. */
+const ENTERED_TEXTS = [
   /^[+-]?(\d+(\.\d+)?|\.\d+)([eE][+-]?\d+)?$/,
-  /^(-?Infinity|true|false)$/,
   /^(\d{4}|[+-]\d{6})-\d\d-\d\d($|[T ]\d\d:\d\d)/,
   /^\w{3}(, \d\d \w{3}| \w{3} \d\d) \d{4} \d\d:\d\d:\d\d GMT/,
 ];
@@ -61,6 +62,12 @@ export function isDateInJson(value: unknown): value is string {
   return typeof value === "string" && value.endsWith("Z") && new Date(value).toJSON() === value;
 }
 
+/** A row was read from a table, so only the forms of JSON and URLs are doubtful in it. */
+function mayHaveLostType(text: string, isBound: boolean): boolean {
+  if (NUMERIC_TEXT.test(text) || (isBound && ENTERED_TEXTS.some((form) => form.test(text)))) return true;
+  return isDateInJson(text);
+}
+
 /**
  * A bound may be such a string if rows have strings in its place. `after` must be exact, so no row may have a number there.
  * @param given a key, or the values of an index
@@ -73,7 +80,7 @@ export function requireStoredTypes(
 ): void {
   const values: readonly unknown[] = Array.isArray(given) ? given : [given];
   for (const [at, value] of values.entries()) {
-    if (typeof value !== "string" || !CONVERTED_TEXTS.some((form) => form.test(value))) continue;
+    if (typeof value !== "string" || !mayHaveLostType(value, option !== "after")) continue;
     const head = Array.isArray(given) ? order.encode(values.slice(0, at)) : "";
     if (option !== "after" && order.hasRowAt(head + STRING_TYPE)) continue;
     if (!NUMERIC_TYPES.some((type) => order.hasRowAt(head + type))) continue;

@@ -285,14 +285,14 @@ test("a scan selects by prefix, bounds and index, over many pages", async () => 
   expect(await scan("jobs", "--index", "byDue", "--from", '{"$":"date","v":"-2"}')).toEqual(["1001", "1000"]);
   expect(await scan("jobs", "odd", "--index", "byQueue", "--limit", "2")).toEqual(["1001", "1003"]);
   expect(await lines("scan", "notes", '["eu"]')).toEqual(['["eu",1]\t0', '["eu",2]\t0']);
-  for (const args of [
-    ["notes", "eu"],
-    ["jobs", "--index", "byDue", "--from", "2024-01-01"],
-  ])
-    expect(await run("table", "scan", ...args)).toMatchObject({
-      lines: [],
-      notes: expect.stringMatching(/^warning: .* type/),
-    });
+  expect(await run("table", "scan", "notes", "eu")).toMatchObject({
+    lines: [],
+    notes: expect.stringMatching(/^warning: .* type/),
+  });
+  expect(await run("table", "scan", "jobs", "--index", "byDue", "--from", "2024-01-01")).toMatchObject({
+    status: 2,
+    notes: expect.stringContaining("where rows have another type"),
+  });
   expect(keysIn(await lines("scan", "notes", "--from", '["eu",2]'))).toEqual(['["eu",2]', '["us",1]']);
   await service.writeRows({ table: "notes", rows: [put("7", "0")] });
   expect(keysIn((await run("table", "scan", "notes", "--to", '["eu",2]')).lines)).toEqual(["7", '["eu",1]']);
