@@ -3,6 +3,8 @@
 
 import fileSystem, { type FileHandle } from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
+import { vi } from "vitest";
+import { MetaPages } from "../../src/raft/storage/lmdb/meta-pages.js";
 
 const BY_PATH = ["mkdir", "open", "readFile", "readdir", "rename", "rm", "unlink", "writeFile"] as const;
 const BY_HANDLE = ["datasync", "sync", "write", "writeFile"] as const;
@@ -43,6 +45,14 @@ export async function failEachFileOperation(
     }
   }
   return failed;
+}
+
+/** Like `failEachFileOperation`, for a running node. It spares the flushes of the log, whose failure stops all groups of the node. */
+export async function failEachFileOperationBesideLog(
+  run: Parameters<typeof failEachFileOperation>[0],
+): Promise<readonly Name[]> {
+  using _ = vi.spyOn(MetaPages.prototype, "flush").mockResolvedValue();
+  return await failEachFileOperation(run);
 }
 
 async function failing<T>(

@@ -520,7 +520,7 @@ describe("data folder findings", () => {
       expect.objectContaining({ check: "lock", says: expect.stringContaining(`process ${process.pid}`) }),
     );
     expect(findings).toContainEqual(
-      expect.objectContaining({ check: "identity", says: "node 1 of cluster c, format version 1" }),
+      expect.objectContaining({ check: "identity", says: "node 1 of cluster c, format version 3" }),
     );
   });
 

@@ -25,7 +25,7 @@ import { runInProcess } from "../../cli/recorded-output.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { startStore } from "../../store/cluster.js";
 import { dialerOf } from "../../support/client.js";
-import { failEachFileOperation } from "../../support/failing-files.js";
+import { failEachFileOperationBesideLog } from "../../support/failing-files.js";
 import { ANY_PORT, addressesFor, startHost, startNode } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
@@ -254,7 +254,7 @@ describe.each<readonly [string, () => Promise<Subject>]>([
     makeCompactionWorthwhile();
     let subject = await start();
     let stops = 0;
-    const failed = await failEachFileOperation(async (attempt, failing) => {
+    const failed = await failEachFileOperationBesideLog(async (attempt, failing) => {
       // This also shows that the node was right to continue after the previous attempt.
       await putDurably(subject, `${attempt}`);
       await failing(() => run(subject.group)).catch(() => {});

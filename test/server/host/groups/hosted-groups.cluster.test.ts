@@ -21,7 +21,7 @@ import { groupFolder } from "../../../../src/server/process/host-folder.js";
 import { HostIdentities } from "../../../../src/server/process/peers/host-identities.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
 import { RecordingLogger } from "../../../raft/transport/support/doubles.js";
-import { failEachFileOperation } from "../../../support/failing-files.js";
+import { failEachFileOperationBesideLog } from "../../../support/failing-files.js";
 import { ANY_PORT, startHost } from "../../../support/nodes.js";
 import { propertyRuns } from "../../../support/property.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
@@ -130,7 +130,7 @@ test("a group that failed to open opens completely on the next attempt", async (
   const running = await start();
   const { groups } = running;
   await groups.open(NEIGHBOUR, begin());
-  const failed = await failEachFileOperation(async (nth, failing) => {
+  const failed = await failEachFileOperationBesideLog(async (nth, failing) => {
     await openTwice(running, 100n + BigInt(nth), () =>
       failing(() => groups.open(100n + BigInt(nth), begin())),
     );
@@ -169,7 +169,7 @@ test("a group whose removal failed can be reopened or removed again", async () =
     expect(textOf(NEIGHBOUR)).toBe(TEXT);
     return outcome;
   };
-  const failed = await failEachFileOperation(async (nth, failing) => {
+  const failed = await failEachFileOperationBesideLog(async (nth, failing) => {
     const id = 100n + BigInt(nth);
     await removeTwice(id, () => failing(() => groups.remove(id)));
   });
@@ -234,7 +234,7 @@ test("a failed file operation at startup costs at most one group, and none if it
   await before.close();
   const leftovers = [7n, 8n].map((id) => groupFolder(dataDir, id));
   const outcomes: { readonly running: number; readonly left: number }[] = [];
-  await failEachFileOperation(async (_, failing) => {
+  await failEachFileOperationBesideLog(async (_, failing) => {
     for (const folder of leftovers) mkdirSync(folder, { recursive: true });
     const { groups } = await start(dataDir, {}, failing);
     const running = groups.list().filter(({ state }) => state === "running").length;
