@@ -11,14 +11,17 @@ interface Wire {
   readonly getTextEncoding: typeof getTextEncoding;
 }
 
+export function dropsByteOrderMarks(wire: Wire): boolean {
+  return wire.getTextEncoding().decodeUtf8(BYTE_ORDER_MARK) === "";
+}
+
 /** Corrects a copy if it has that fault. Default: the copy of this package. */
 export function keepByteOrderMarks(wire: Wire = { configureTextEncoding, getTextEncoding }): void {
-  const encoding = wire.getTextEncoding();
-  if (encoding.decodeUtf8(BYTE_ORDER_MARK) !== "") return;
+  if (!dropsByteOrderMarks(wire)) return;
   const lenient = new TextDecoder("utf-8", { ignoreBOM: true });
   const strict = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
   wire.configureTextEncoding({
-    ...encoding,
+    ...wire.getTextEncoding(),
     decodeUtf8: (bytes: Uint8Array, isStrict?: boolean) =>
       (isStrict === true ? strict : lenient).decode(bytes),
   });

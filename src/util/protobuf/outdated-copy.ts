@@ -4,7 +4,7 @@
 import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
 import { messageOf } from "../thrown.js";
-import { keepByteOrderMarks } from "./byte-order-mark.js";
+import { dropsByteOrderMarks, keepByteOrderMarks } from "./byte-order-mark.js";
 
 const WIRE = "@bufbuild/protobuf/wire";
 const COMMONJS_FOLDER = /(?<=[\\/]dist[\\/])(cjs|commonjs)(?=[\\/]wire[\\/])/;
@@ -17,30 +17,37 @@ const correctedPrograms = new Set<string>();
  */
 export function correctOutdatedProtobuf(program = process.argv[1]): void {
   if (program === undefined || correctedPrograms.has(program)) return;
-  for (const build of buildsOfOwnCopy(program)) {
-    try {
-      keepByteOrderMarks(createRequire(build)(build));
-    } catch (cause) {
-      throw new Error(
-        `your program's own @bufbuild/protobuf may drop U+FEFF from the start of a string, and could not be corrected (${messageOf(cause)}): ` +
-          "raise it to 2.17, and run `npm dedupe`",
-        { cause },
-      );
-    }
+  const file = ownCopyOf(program);
+  try {
+    if (file !== undefined) correctCopy(file);
+  } catch (cause) {
+    throw new Error(
+      `your program's own @bufbuild/protobuf may drop U+FEFF from the start of a string, and could not be corrected (${messageOf(cause)}): ` +
+        "raise it to 2.17, and run `npm dedupe`",
+      { cause },
+    );
   }
   correctedPrograms.add(program);
 }
 
-/** A copy has one build for `require` and one for `import`. */
-function buildsOfOwnCopy(program: string): string[] {
+/** A copy has one build for `require` and one for `import`. Jest cannot load the second, so it is touched only in an outdated copy. */
+function correctCopy(commonJsFile: string): void {
+  const load = createRequire(commonJsFile);
+  if (!dropsByteOrderMarks(load(commonJsFile))) return;
+  const moduleFile = commonJsFile.replace(COMMONJS_FOLDER, "esm");
+  // The build that shows the fault comes last, so that a start after a failure tries again.
+  if (existsSync(moduleFile)) keepByteOrderMarks(load(moduleFile));
+  keepByteOrderMarks(load(commonJsFile));
+}
+
+function ownCopyOf(program: string): string | undefined {
   try {
     const ofPackage = createRequire(import.meta.url);
     // A command in `node_modules/.bin` is a link, and imports from where that leads.
     const file = createRequire(ofPackage.resolve(program)).resolve(WIRE);
-    if (file === ofPackage.resolve(WIRE)) return [];
-    return [file, file.replace(COMMONJS_FOLDER, "esm")].filter((build) => existsSync(build));
+    return file === ofPackage.resolve(WIRE) ? undefined : file;
   } catch {
     // The program has no copy, or is bundled.
-    return [];
+    return undefined;
   }
 }
