@@ -3,7 +3,9 @@
 import type { Cancel, Clock } from "../../util/clock.js";
 import { systemClock } from "../../util/system-clock.js";
 
-export interface HolderClock extends Pick<Clock, "isReal" | "nowMs" | "after"> {
+export interface HolderClock extends Pick<Clock, "nowMs" | "after"> {
+  /** @internal The published `Clock` lacks this member, so it cannot be picked. */
+  readonly isReal?: boolean | undefined;
   wallClockMs(): number;
 }
 
