@@ -184,6 +184,7 @@ function shortened(signature) {
   return signature
     .replace(/(?<=^|[{;] )readonly |;$|;(?= \})/g, "")
     .replace(/^(\w+\?: .*) \| undefined$/, "$1")
+    .replace(/, Bound extends LoneBound = LoneBound| & Prefixed<Bound>/g, "")
     .replace(/<Given extends Having<"\w+">>| & Defined<"\w+", Given>/g, "");
 }
 
