@@ -121,23 +121,47 @@ function checkReadded({ groups }: HostSurvey): Finding[] {
   });
 }
 
-/** Finds learners that have opened their group but have received nothing, and to which the leader sends no snapshot. */
+/** Finds learners that report no data, and to which the leader sends no snapshot. One that is still opening may have some. */
 function checkLearners({ groups, directory, processes }: HostSurvey, led: readonly GroupReport[]): Finding[] {
   if (directory?.operation !== undefined && isInProgress(directory.operation, processes)) return [];
-  const empty = new Set(
+  const statesOfEmpty = new Map(
     groups
-      .filter(({ state }) => state !== GroupState.OPENING)
       .filter((report) => report.commit === 0n && report.problem === "" && !isClosedGroup0(report))
-      .map(({ id, processId }) => `${id} ${processId}`),
+      .map(({ id, processId, state }) => [`${id} ${processId}`, state]),
   );
   const waiting = led.flatMap(({ id, learners, snapshotReceivers }) =>
     learners
-      .filter((learner) => empty.has(`${id} ${learner}`) && !snapshotReceivers.includes(learner))
-      .map((learner) => ({ id, learner })),
+      .filter((learner) => statesOfEmpty.has(`${id} ${learner}`) && !snapshotReceivers.includes(learner))
+      .map((learner) => ({
+        id,
+        learner,
+        isOpening: statesOfEmpty.get(`${id} ${learner}`) === GroupState.OPENING,
+      })),
   );
-  return [...Map.groupBy(waiting, ({ learner }) => learner)].map(([id, some]) =>
-    problem("members", named(some), `node ${id} was added, but has received no data`, remedy("checkNetwork")),
-  );
+  const byLearner = (isOpening: boolean): [bigint, typeof waiting][] => [
+    ...Map.groupBy(
+      waiting.filter((one) => one.isOpening === isOpening),
+      ({ learner }) => learner,
+    ),
+  ];
+  return [
+    ...byLearner(false).map(([id, some]) =>
+      problem(
+        "members",
+        named(some),
+        `node ${id} was added, but has received no data`,
+        remedy("checkNetwork"),
+      ),
+    ),
+    ...byLearner(true).map(([id, some]) =>
+      warning(
+        "members",
+        named(some),
+        `node ${id} was added, but is still opening`,
+        remedy("awaitOpening", [id]),
+      ),
+    ),
+  ];
 }
 
 /** Finds groups whose voters use fewer zones than they could. A process without a zone counts as a zone of its own. */

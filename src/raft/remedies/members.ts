@@ -180,7 +180,7 @@ export const MEMBER_REMEDIES = {
     options: () => [option`${WAIT} for it to finish before you stop a node`],
   },
   awaitOpening: {
-    when: "a group has no majority until its replicas have opened",
+    when: "a group waits for replicas that are still opening",
     options: (ids: readonly Id[] = ["IDS"]) => [
       option`${WAIT} for them to open`,
       option`if they never do, read the end of the log of ${nodesNamed(ids)}, and fix the cause`,

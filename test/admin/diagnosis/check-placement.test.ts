@@ -55,7 +55,11 @@ test.each([
 
 test.each([
   ["reports a learner that runs without data", GroupState.RUNNING, [/node 2 .* has received no data/]],
-  ["does not take a learner that is opening for an empty one", GroupState.OPENING, []],
+  [
+    "says that a learner is opening instead of calling it empty",
+    GroupState.OPENING,
+    [/node 2 .* still opening/],
+  ],
 ])("doctor %s", (_, state, expected) => {
   const members = [{ id: 1n }, { id: 2n, learner: true }];
   const groups = [

@@ -163,7 +163,7 @@ test("doctor reports an interrupted operation, and a rerun completes it", async 
   await interrupted;
   const { says } = await run("doctor");
   expect(says).toMatch(/stopped after 0 of 3 groups[^→]+→ resume it: `raft-node member drain 3/);
-  expect(says).toContain("node 4 was added, but has received no data");
+  expect(says).toContain("node 4 was added, but is still opening");
 
   open();
   await repeat("member", "drain", "3");
