@@ -52,7 +52,7 @@ export class MachineFolder {
     this.#atCrash = undefined;
   }
 
-  /** As on a real node, the machine must create the folder itself. */
+  /** The machine must create the folder itself, as it must on a real node. */
   #path(): string {
     this.#root ??= mkdtempSync(join(tmpdir(), "raft-node-test-"));
     return join(this.#root, "state");

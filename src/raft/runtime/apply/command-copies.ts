@@ -6,7 +6,7 @@ import { markAsUntransferable } from "node:worker_threads";
 /** Up to this size, copies share a slab, because an allocation of its own would cost more than applying the command. */
 const MAX_SHARING_BYTES = 2 * 1024;
 const SLAB_BYTES = 32 * 1024;
-/** As in Node's pool, so that a state can view a command as any typed array. */
+/** Each copy starts at a multiple of this, so that a state can view it as any typed array. */
 const ALIGNMENT = 8;
 
 /** All machines share one slab, because a process may have thousands. */

@@ -13,7 +13,7 @@ const SILENCE = { betweenMs: 25_000 };
 /** The shortest interval that the node accepts. */
 const QUICK_PROGRESS_MS = 100;
 
-/** As in a watch, all events up to `revision` have been delivered. */
+/** A batch means that all events up to `revision` have been delivered. */
 type Batch = Pick<WatchResponse, "events" | "revision">;
 
 /**
