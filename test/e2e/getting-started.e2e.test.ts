@@ -26,7 +26,7 @@ test("the guide's commands start three nodes with TLS and tokens", async () => {
     setUp,
     commandsOf("docs/operate/security.md"),
     ...steps,
-    commandsOf("docs/store/configuration.md"),
+    commandsOf("docs/store/getting-started.md", "Configuration"),
     stop,
   ]
     .join("\n")

@@ -55,7 +55,7 @@ function guideProject(): string {
   mkdirSync(join(project, "node_modules"));
   symlinkSync(PROJECT_ROOT, join(project, "node_modules/raft-node"));
   symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project, "node_modules/zod"));
-  saveFiles("docs/guide.md", project);
+  saveFiles("docs/database/guide.md", project);
   return project;
 }
 

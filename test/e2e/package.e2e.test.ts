@@ -120,7 +120,7 @@ test.each(["yarn", "pnpm"] as const)(
     expect(existsSync(join(folder, ".pnp.cjs"))).toBe(name === "yarn");
 
     const ports = await freePorts(3);
-    saveFiles("docs/guide.md", folder, (code) =>
+    saveFiles("docs/database/guide.md", folder, (code) =>
       code
         .replaceAll(/(?<=127\.0\.0\.1:)\d+/g, (port) => `${ports[Number(port) % ports.length]}`)
         // On a busy machine, the cluster may take longer to form than the default deadline.

@@ -36,9 +36,9 @@ function runTests(cwd: string, ...words: string[]): string {
   return stdout;
 }
 
-test("the tests in docs/reference/upgrading-your-machine.md pass, and catch the page's planted change", () => {
+test("the tests in docs/reference/command-machines.md pass, and catch the page's planted change", () => {
   const folder = newProject();
-  const page = "docs/reference/upgrading-your-machine.md";
+  const page = "docs/reference/command-machines.md";
   saveFiles(page, folder, (code) => code.replace("seeds: 10", "seeds: 1"));
   cpSync(join(folder, "release-1.mjs"), join(folder, "deployed.mjs"));
   expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);

@@ -21,7 +21,7 @@ export function findForeignData(folder: string): StorageFault | undefined {
     return new StorageFault("foreignData", {
       file: folder,
       problem: `the folder holds data of ${product} (${marker}), which this node cannot read`,
-      remedy: `${OWN_FOLDER_REMEDY}${product === "etcd" ? "; to import the data, see docs/store/migrating-from-etcd.md" : ""}`,
+      remedy: `${OWN_FOLDER_REMEDY}${product === "etcd" ? "; to import the data, see docs/store/etcd.md#migrating-from-etcd" : ""}`,
     });
   }
   return undefined;

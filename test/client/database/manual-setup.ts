@@ -37,7 +37,7 @@ export async function startManualServer(origin = "", edit = (code: string): stri
     await runInProcess("token", "new", "--name", name, "--role", role, ...files);
   }
   const [address = "", http = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
-  saveFiles("docs/guide.md", folder, withPasswords);
+  saveFiles("docs/database/guide.md", folder, withPasswords);
   saveFiles("docs/database/clients.md", folder, (code) =>
     edit(code)
       .replace(/\["node-1\.example.*?\]/, `["${address}"]`)

@@ -1,4 +1,4 @@
-// `npm run test:migration`: follows docs/store/migrating-from-etcd.md with the etcd and etcdctl in the PATH.
+// `npm run test:migration`: follows docs/store/etcd.md#migrating-from-etcd with the etcd and etcdctl in the PATH.
 
 import { parseArgs } from "node:util";
 import { move } from "./move.js";
