@@ -90,7 +90,7 @@ const MOVED = {
   testing: ["internals/testing"],
   "testing-your-machine": ["database/testing", "reference/test-tools"],
   troubleshooting: ["operate/troubleshooting", "reference/command"],
-  upgrading: ["operate/upgrading"],
+  upgrading: ["operate/upgrading", "reference/command-machines"],
   "upgrading-your-machine": ["reference/command-machines"],
 };
 
