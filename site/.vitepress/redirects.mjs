@@ -80,7 +80,7 @@ const MOVED = {
   remedies: ["reference/remedies"],
   running: ["database/running"],
   security: ["operate/security", "operate/overload", "store/users", "operate/troubleshooting"],
-  services: ["reference/services"],
+  services: ["reference/services", "operate/proxies"],
   storage: ["operate/disks"],
   "storage-contract": ["library/storage-contract", "library/ready-loop"],
   "store/configuration": ["store/getting-started"],

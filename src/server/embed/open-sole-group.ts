@@ -56,6 +56,6 @@ function warnOfIgnoredMembers(members: MemberList, membership: Membership, logge
   logger.warn(
     { ignored: ignored.map(({ id }) => id.toString()), needsAction: true },
     "members lists nodes that do not belong to this folder's cluster: the list only applies to an empty folder. " +
-      "Start each new node without members, and add it (docs/reference/database.md, From one member to three)",
+      "Start each new node without members, and add it (docs/operate/nodes-with-ids.md, Add a node)",
   );
 }
