@@ -2,7 +2,7 @@
 // They are reached through `RaftNode.internals`, which the published declarations leave out.
 
 import type { Cancel } from "../../util/clock.js";
-import type { NodeId } from "../core/types.js";
+import type { LogIndex, NodeId } from "../core/types.js";
 import type { FormingGuard } from "./bootstrap/forming-guard.js";
 import type { CallOptions } from "./calls/calls.js";
 import type { Comparison } from "./comparison/comparison.js";
@@ -105,6 +105,12 @@ export class NodeInternals {
   /** Resolves once a majority has responded to this leader after the call. @throws `notLeader`, or as `RaftNode.readIndex` does */
   confirmMajority(options: CallOptions): Promise<void> {
     return confirmMajority(this.#runtime, options);
+  }
+
+  /** Resolves once this node has applied `index`. It may throw synchronously. @throws as `RaftNode.readIndex` does, but never `noLeader` */
+  whenApplied(index: LogIndex, options: CallOptions): Promise<void> {
+    this.#runtime.requireServing();
+    return this.#runtime.requests.indexWaits.submit(index, options);
   }
 
   /** Wakes the group if it sleeps. Call it when the leader cannot be reached, so that the group replaces a dead leader at once. */

@@ -7,6 +7,7 @@ import type { NodeContext } from "../node-context.js";
 import type { NodeSettings } from "../settings.js";
 import { ConfChanges } from "./conf-changes.js";
 import type { Evaluate } from "./evaluation.js";
+import { IndexWaits } from "./index-waits.js";
 import { LeaderWaits } from "./leader-waits.js";
 import { Proposals } from "./proposals.js";
 import { Reads, type ReadsOptions } from "./reads.js";
@@ -30,6 +31,7 @@ export class Requests {
   readonly proposals: Proposals;
   readonly confChanges: ConfChanges;
   readonly reads: Reads;
+  readonly indexWaits: IndexWaits;
   readonly transfers: Transfers;
   readonly leaderWaits: LeaderWaits;
 
@@ -57,6 +59,7 @@ export class Requests {
       maxPending: limits.maxPendingReads,
       retryMs: electionTimeoutMs,
     });
+    this.indexWaits = new IndexWaits(context, appliedIndex, limits.maxPendingReads);
     // Retry shortly after the core aborts the transfer.
     this.transfers = new Transfers(context, electionTimeoutMs + 2 * tickIntervalMs, options.membershipIndex);
     this.leaderWaits = new LeaderWaits(context);

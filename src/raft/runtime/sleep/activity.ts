@@ -26,15 +26,15 @@ export class Activity {
   }
 
   get hasCaller(): boolean {
-    return !this.context.calls.isEmpty;
+    return this.context.calls.awaitsWork;
   }
 
   get isInUse(): boolean {
     const inUseMs = IN_USE_TIMEOUTS * this.parts.electionTimeoutMs;
-    return this.hasCaller || this.context.clock.nowMs() - this.#usedMs < inUseMs;
+    return !this.context.calls.isEmpty || this.context.clock.nowMs() - this.#usedMs < inUseMs;
   }
 
-  /** Whether the whole log is committed, applied and durable, and no call is pending. */
+  /** Whether the whole log is committed, applied and durable, and no call waits for work. */
   get isIdle(): boolean {
     const { log } = this.parts.node.raft;
     const lastIndex = log.lastIndex();

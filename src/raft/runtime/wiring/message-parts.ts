@@ -63,7 +63,7 @@ export function createMessageParts(base: NodeBase, needs: Needs): MessageParts {
     transport,
     hooks: () => hooks,
     tickIntervalMs: settings.tickIntervalMs,
-    isAwaited: () => options.isAwaited?.() ?? true,
+    isAwaited: () => !requests.indexWaits.isEmpty || (options.isAwaited?.() ?? true),
   });
   const { send } = outbox;
   const ticker = createTicker(base, monitors);

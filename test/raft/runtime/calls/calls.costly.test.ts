@@ -37,6 +37,8 @@ interface Scene {
   readonly leader: Station;
   readonly follower: Station;
   readonly blank: Station;
+  /** The index of the next entry. */
+  readonly next: bigint;
 }
 
 async function sceneOf(): Promise<Scene> {
@@ -50,7 +52,7 @@ async function sceneOf(): Promise<Scene> {
   const learners = LEARNERS.map((id) => ({ type: "addLearner", id, address: addressOf(id) }) as const);
   await group.settled(leader.node.changeMembership(learners));
   await group.propose(leader.id, "kept");
-  return { group, leader, follower, blank: await group.add(30n) };
+  return { group, leader, follower, blank: await group.add(30n), next: leader.node.applied + 1n };
 }
 
 /** Keeps a call waiting. Resolves with a function that removes the obstacle. */
@@ -72,6 +74,10 @@ const noState: Obstacle = async ({ leader: { machine } }) => {
   const { open, opened } = gate();
   machine.snapshot = () => opened.then(snapshot);
   return () => open();
+};
+
+const noWrite: Obstacle = async ({ leader }) => {
+  return () => void leader.node.propose(COMMAND).catch(() => {});
 };
 
 function noDisk(of: "leader" | "blank"): Obstacle {
@@ -112,6 +118,11 @@ const KINDS: Readonly<Record<CallName, Kind>> = {
     at: "leader",
     obstacle: noNetwork,
     begin: (node, options) => node.internals.confirmMajority(options),
+  },
+  whenApplied: {
+    at: "leader",
+    obstacle: noWrite,
+    begin: async (node, options, _, { next }) => node.internals.whenApplied(next, options),
   },
   initialize: {
     at: "blank",

@@ -319,6 +319,14 @@ test.each([
   await group.stop();
 });
 
+test("a follower on which a read waits for an index learns of the commit at once", async () => {
+  const { group, leader, follower } = await settledGroup({ isAwaited: () => false });
+  const woken = follower.node.internals.whenApplied(follower.node.applied + 1n, {});
+  await group.settled(Promise.all([leader.node.propose(bytesOf("x")), woken]), 0);
+  expect(follower.machine.commands).toEqual(["x"]);
+  await group.stop();
+});
+
 test("a member without waiting callers learns of its removal at once", async () => {
   const { group, leader, follower } = await settledGroup({ isAwaited: () => false });
   await group.settled(leader.node.removeNode(follower.id), 0);

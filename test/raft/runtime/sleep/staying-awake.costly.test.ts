@@ -134,3 +134,16 @@ test("wake-up signals go neither to members woken by the leader nor to lost ones
   expect(follower.events.slice(before).filter((event) => event.includes(`to ${learner.id}`))).toEqual([]);
   await group.stop();
 });
+
+test("reads that wait for an index let a group sleep, and a write ends them", async () => {
+  const { group, members } = await sleepingGroup();
+  const next = members.leader.node.applied + 1n;
+  const waits = group.stations.map(({ node }) =>
+    node.internals.whenApplied(next, { deadlineMs: 3 * QUIET_MS }),
+  );
+  await group.clock.advance(2 * QUIET_MS);
+  expect(sleepers(group)).toHaveLength(4);
+  expect(members.leader.node.internals.hasUrgentCalls).toBe(false);
+  await group.settled(Promise.all([members.leader.node.propose(bytesOf("x")), ...waits]), 0);
+  await group.stop();
+});
