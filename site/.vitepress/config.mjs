@@ -89,14 +89,14 @@ function findVue(id, _importer, { ssr }) {
   return id === "vue" ? join(root, "site/node_modules/vue/dist/vue.runtime.esm-bundler.js") : undefined;
 }
 
-/** Builds the sidebar from the table of docs/README.md, so that the manual has one table of contents. */
+/** Builds the sidebar from the lists of docs/README.md, so that the manual has one table of contents. */
 function sidebar() {
-  const rows = readFileSync(join(root, "docs", "README.md"), "utf8").matchAll(/^\| \*\*(.+?)\*\*(.*)$/gm);
-  const sections = [...rows].map(([, title, links], at) => ({
-    text: title,
+  const [, ...parts] = readFileSync(join(root, "docs", "README.md"), "utf8").split(/^## /m);
+  const sections = parts.map((part, at) => ({
+    text: part.slice(0, part.indexOf("\n")),
     // VitePress opens the section of the current page.
     collapsed: at > 0,
-    items: [...links.matchAll(/\[([^\]]+)\]\(([^)]+)\.md\)/g)].map(([, text, path]) => ({
+    items: [...part.matchAll(/^- \[([^\]]+)\]\(([^)]+)\.md\)/gm)].map(([, text, path]) => ({
       text,
       link: posix.join("/docs", path),
     })),
