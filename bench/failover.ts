@@ -3,7 +3,7 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { PlacementClient } from "../src/client/store/client.js";
+import { PlacementClient } from "../src/store/client/client.js";
 import { BenchProcess } from "./bench-process.js";
 import type { FailoverCalls, FailoverSettings } from "./failover/child.js";
 import { freeAddresses, sleep, until } from "./node/cluster.js";

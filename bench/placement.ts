@@ -5,7 +5,7 @@ import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { newLatencies, percentileMs } from "../src/cli/load/load.js";
 import { OPERATION_KINDS, type OperationKind } from "../src/cli/load/operations.js";
-import { PlacementClient } from "../src/client/store/client.js";
+import { PlacementClient } from "../src/store/client/client.js";
 import { sleep } from "./node/cluster.js";
 import { bareHttp2 } from "./node/yardsticks.js";
 import { ClientThreads, type Order } from "./placement/client-worker.js";

@@ -10,7 +10,7 @@ import { fileURLToPath } from "node:url";
 import { bundleCommand } from "./command.mjs";
 import { writeCommonJs } from "./commonjs.mjs";
 import { pruneDeclarations } from "./declarations.mjs";
-import { bundleLibrary, forwardCore } from "./library.mjs";
+import { bundleLibrary, forwardEntryPoints } from "./library.mjs";
 import { buildPages } from "./pages.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
@@ -51,7 +51,7 @@ async function build() {
   });
   if (result.status !== 0) throw new Error(`The build failed:\n${result.stdout ?? ""}${result.stderr ?? ""}`);
   removeOutputsWithoutSource();
-  forwardCore(root);
+  forwardEntryPoints(root);
   await writeCommonJs(root);
   await buildPages(root);
   await bundleCommand(root);

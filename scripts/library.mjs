@@ -2,7 +2,7 @@
 // The bundles share their chunks, so each class exists once, and an entry point loads only the code that it imports.
 
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { HASHED_NAME, writeBundles } from "./bundles.mjs";
 
 /** Returns the ES modules that package.json exports, relative to `root`. */
@@ -11,12 +11,15 @@ export function entryPoints(root) {
   return Object.values(exports).flatMap((entry) => [entry.default ?? [], entry.browser?.import ?? []].flat());
 }
 
-/** Writes dist/core/index.js, because programs and bundlers know `raft-node/core` by that path. */
-export function forwardCore(root) {
-  const folder = join(root, "dist", "core");
-  mkdirSync(folder, { recursive: true });
-  for (const name of ["index.js", "index.d.ts"])
-    writeFileSync(join(folder, name), 'export * from "../raft/core/index.js";\n');
+/** The entry points whose published path is not that of their source, because programs and bundlers know them by that path. */
+const FORWARDED = { "core/index": "../raft/core/index.js", "client/cluster/browser": "../../browser.js" };
+
+export function forwardEntryPoints(root) {
+  for (const [published, module] of Object.entries(FORWARDED)) {
+    const path = join(root, "dist", published);
+    mkdirSync(dirname(path), { recursive: true });
+    for (const extension of [".js", ".d.ts"]) writeFileSync(path + extension, `export * from "${module}";\n`);
+  }
 }
 
 /** @param {string} root the project root, with the compiler's output in dist/ */

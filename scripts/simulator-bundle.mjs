@@ -8,6 +8,15 @@ import { build } from "esbuild";
 
 export const root = dirname(dirname(fileURLToPath(import.meta.url)));
 
+/** The product's clients have no injectable clock, and use globals. */
+const CLIENT_PARTS = [
+  "src/client/",
+  "src/store/client/",
+  "src/database/client/",
+  "src/database/protocol/leases/",
+  "src/protocol/lease-holder.ts",
+];
+
 /** Each row names the importing folder or file, the imported file or module, and its simulated replacement. */
 const SIMULATED = [
   ["src/", "src/raft/core/json-view.ts", "plain-views.ts"],
@@ -33,13 +42,14 @@ const SIMULATED = [
   ["src/raft/storage/lmdb/copy-and-swap.ts", "node:fs/promises", "disk/log-files.ts"],
   ["src/raft/storage/log/compaction/log-rewrite.ts", "node:timers/promises", "history-clock.ts"],
   ["src/raft/storage/space-guard.ts", "node:fs/promises", "disk/files.ts"],
-  ["src/machine/views/", "src/machine/views/view-limits.ts", "database/views/limits.ts"],
+  ["src/database/views/", "src/database/views/view-limits.ts", "database/views/limits.ts"],
   ["src/testing/cluster/", "src/testing/cluster/test-leases.ts", "database/leases/sources.ts"],
   ["src/admin/backup/", "src/raft/storage/snapshots/snapshot-files.ts", "disk/snapshots.ts"],
   ["src/store/kv/", "src/store/kv/disk/kv-store.ts", "disk/kv-store.ts"],
-  ["src/client/", "src/util/system-clock.ts", "client/environment.ts"],
-  ["src/protocol/leases/", "src/util/system-clock.ts", "client/environment.ts"],
-  ["src/client/", "node:crypto", "client/environment.ts"],
+  ...CLIENT_PARTS.flatMap((part) => [
+    [part, "src/util/system-clock.ts", "client/environment.ts"],
+    [part, "node:crypto", "client/environment.ts"],
+  ]),
   ["src/store/kv/", "src/raft/storage/storage-files.ts", "disk/files.ts"],
   ["src/store/kv/", "node:fs/promises", "disk/files.ts"],
   ["src/store/kv/", "node:fs", "disk/files.ts"],
@@ -81,8 +91,6 @@ function inProject(path) {
   return relative(root, path).split(sep).join("/");
 }
 
-/** The product's client has no injectable clock, and uses these globals. */
-const CLIENT_FOLDERS = ["src/client/", "src/protocol/leases/"];
 const CLIENT_GLOBALS = `import { clearTimeout, Date, performance, setTimeout } from ${JSON.stringify(
   join(root, "test", "programs", "simulation", "client", "environment.ts"),
 )};`;
@@ -95,7 +103,7 @@ function changedFiles(replaced) {
       building.onLoad({ filter: /\.ts$/ }, ({ path }) => {
         const name = inProject(path);
         const contents = name === replaced?.path ? replaced.contents : undefined;
-        const isClient = CLIENT_FOLDERS.some((folder) => name.startsWith(folder));
+        const isClient = CLIENT_PARTS.some((part) => name.startsWith(part));
         if (!isClient) return contents && { contents, loader: "ts" };
         return { contents: `${CLIENT_GLOBALS} ${contents ?? readFileSync(path, "utf8")}`, loader: "ts" };
       });

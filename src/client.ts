@@ -1,11 +1,44 @@
 // `raft-node/client`: the exports for programs that only call a cluster. It loads neither the storage nor a node.
 
-export { clusterTransport, connectDatabase } from "./client/cluster/node.js";
+export { clusterTransport } from "./client/cluster/node-transport.js";
 export type { ClusterTransport, ClusterTransportOptions } from "./client/cluster/options.js";
 export { resumeStream } from "./client/cluster/resume-stream.js";
-export type { RemoteChange, RemoteDatabase, RemoteViews } from "./client/database/remote-database.js";
 export { PlacementConfigInvalid } from "./client/endpoints.js";
 export { PlacementError } from "./client/error.js";
+export { connectDatabase } from "./database/client/connect-database.js";
+export type { RemoteChange, RemoteDatabase, RemoteViews } from "./database/client/remote-database.js";
+export type {
+  DatabaseLeaseTable,
+  HeldLease,
+  LeaseRun,
+  LeaseTable,
+  LeaseTables,
+  WhileHeldOptions,
+} from "./database/protocol/leases/lease-types.js";
+export { viewStore } from "./database/protocol/views/live-view.js";
+export type {
+  View,
+  ViewDifference,
+  ViewFunction,
+  ViewOptions,
+  ViewSnapshot,
+  ViewStore,
+  ViewTable,
+} from "./database/protocol/views/view-types.js";
+export {
+  ErrorDetail_Outcome,
+  type MetricsResponse,
+  type SnapshotInfo,
+  SnapshotInfoSchema,
+} from "./gen/service_pb.js";
+export { ChangesCompacted, CommandFailed } from "./protocol/command-errors.js";
+export { CommandRejected } from "./protocol/command-rejected.js";
+export { errorDetail } from "./protocol/connect-errors.js";
+export { rejectionOf } from "./protocol/rejections.js";
+export type { NodeId } from "./raft/core/types.js";
+export { RaftNodeError } from "./raft/runtime/errors.js";
+export type { WriteOutcome } from "./raft/runtime/outcomes.js";
+export { type ClientTls, TlsConfigInvalid } from "./rpc/dialing/tls.js";
 export {
   type ClientDialer,
   type ClientNamespace,
@@ -27,8 +60,8 @@ export {
   type SetOptions,
   type WatchMetricsOptions,
   type WriteConditions,
-} from "./client/store/client.js";
-export type { KeySelection } from "./client/store/key-space.js";
+} from "./store/client/client.js";
+export type { KeySelection } from "./store/client/key-space.js";
 export type {
   DeletedRange,
   KeyedEntry,
@@ -39,41 +72,9 @@ export type {
   TxnOutcome,
   TxnStep,
   TxnStepResult,
-} from "./client/store/kv.js";
-export { Lease } from "./client/store/lease.js";
-export { Lock, type LockOptions } from "./client/store/lock.js";
-export type { SnapshotPart } from "./client/store/snapshot.js";
-export type { ValueInput } from "./client/store/values.js";
-export type { WatchClientOptions, WatchedChange, WatchUpdate } from "./client/store/watch.js";
-export {
-  ErrorDetail_Outcome,
-  type MetricsResponse,
-  type SnapshotInfo,
-  SnapshotInfoSchema,
-} from "./gen/service_pb.js";
-export { CommandRejected } from "./protocol/command-rejected.js";
-export { errorDetail } from "./protocol/connect-errors.js";
-export type {
-  DatabaseLeaseTable,
-  HeldLease,
-  LeaseRun,
-  LeaseTable,
-  LeaseTables,
-  WhileHeldOptions,
-} from "./protocol/leases/lease-types.js";
-export { rejectionOf } from "./protocol/rejections.js";
-export { ChangesCompacted, CommandFailed } from "./protocol/typed/errors.js";
-export { viewStore } from "./protocol/views/live-view.js";
-export type {
-  View,
-  ViewDifference,
-  ViewFunction,
-  ViewOptions,
-  ViewSnapshot,
-  ViewStore,
-  ViewTable,
-} from "./protocol/views/view-types.js";
-export type { NodeId } from "./raft/core/types.js";
-export { RaftNodeError } from "./raft/runtime/errors.js";
-export type { WriteOutcome } from "./raft/runtime/outcomes.js";
-export { type ClientTls, TlsConfigInvalid } from "./rpc/dialing/tls.js";
+} from "./store/client/kv.js";
+export { Lease } from "./store/client/lease.js";
+export { Lock, type LockOptions } from "./store/client/lock.js";
+export type { SnapshotPart } from "./store/client/snapshot.js";
+export type { ValueInput } from "./store/client/values.js";
+export type { WatchClientOptions, WatchedChange, WatchUpdate } from "./store/client/watch.js";

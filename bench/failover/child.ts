@@ -1,9 +1,9 @@
 // One process of the failover benchmark: an embedded node, or a host of many groups.
 
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
-import { embedRaftNode } from "../../src/server/embed-raft-node.js";
 import type { RaftGroup } from "../../src/server/embedded-node.js";
-import { startRaftHost } from "../../src/server/host/start-raft-host.js";
+import { embedRaftNode } from "../../src/start/embed-raft-node.js";
+import { startRaftHost } from "../../src/start/start-raft-host.js";
 import { ownSettings, type ProcessSettings, serveCalls } from "../bench-process.js";
 import { BenchMachine } from "../node/machine.js";
 

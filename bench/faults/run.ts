@@ -1,7 +1,7 @@
 // The course of every case: start the load, inject the fault, repair it, wait for the recovery, and check the data on every node.
 
 import { z } from "zod";
-import { PlacementClient } from "../../src/client/store/client.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 import { connectToDatabase } from "../../test/programs/jepsen/callers.js";
 import type { Member } from "../../test/programs/jepsen/member.js";
 import { backAfter, type Figures, longest, nowSeconds } from "./figures.js";

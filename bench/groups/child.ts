@@ -1,8 +1,8 @@
 // A process that hosts many groups and serves the benchmark's calls over IPC.
 
 import { readdirSync } from "node:fs";
-import type { RaftHost } from "../../src/server/host/raft-host.js";
-import { startRaftHost } from "../../src/server/host/start-raft-host.js";
+import type { RaftHost } from "../../src/start/raft-host.js";
+import { startRaftHost } from "../../src/start/start-raft-host.js";
 import { type Handlers, ownSettings, serveCalls } from "../bench-process.js";
 import { memoryNow } from "../node/child.js";
 import { sleep } from "../node/cluster.js";

@@ -2,7 +2,7 @@
 
 import { defineMachine } from "../../src/index.js";
 import { BOOTSTRAP_TERM } from "../../src/raft/runtime/membership/membership.js";
-import { startRaftHost } from "../../src/server/host/start-raft-host.js";
+import { startRaftHost } from "../../src/start/start-raft-host.js";
 import { forEachConcurrently } from "../../src/util/for-each-concurrently.js";
 import { ownSettings, serveCalls } from "../bench-process.js";
 import { sleep } from "../node/cluster.js";

@@ -1,12 +1,12 @@
 // The state machines that a benchmark node can run, each with its write path.
 
 import { z } from "zod";
-import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
+import { defineDurableMachine, defineMachine, table } from "../../src/database/index.js";
 import { MemoryStateMachine } from "../../src/raft/runtime/memory-state-machine.js";
 import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js";
-import type { EmbedOptions } from "../../src/server/embed-options.js";
-import { embedRaftNode } from "../../src/server/embed-raft-node.js";
 import type { EmbedContext } from "../../src/server/embedded-node.js";
+import type { EmbedOptions } from "../../src/start/embed-options.js";
+import { embedRaftNode } from "../../src/start/embed-raft-node.js";
 import type { NodeSettings } from "./calls.js";
 import { serveBenchNode } from "./child.js";
 import type { Writer } from "./load.js";

@@ -5,7 +5,7 @@ import type { RecordableHistogram } from "node:perf_hooks";
 import { parentPort, Worker, workerData } from "node:worker_threads";
 import { newLatencies, runLoad } from "../../src/cli/load/load.js";
 import { loadKey, type OperationKind } from "../../src/cli/load/operations.js";
-import { PlacementClient } from "../../src/client/store/client.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 
 interface WorkerSettings {
   readonly endpoints: readonly string[];

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { findFreePorts } from "../../src/cli/processes/ports.js";
-import { PlacementClient } from "../../src/client/store/client.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 import { folderBytes } from "../folder-size.js";
 import { cpuSecondsOf, memoryOf } from "../process-usage.js";
 

@@ -1,11 +1,11 @@
 // Starts the node that a load runs on, and provides its write.
 
 import { z } from "zod";
-import { PlacementClient } from "../../src/client/store/client.js";
 import { defineDatabase, embedRaftNode, MemoryStateMachine, table } from "../../src/index.js";
 import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../src/raft/runtime/raft-node.js";
-import { startRaftHost } from "../../src/server/host/start-raft-host.js";
+import { startRaftHost } from "../../src/start/start-raft-host.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 import { startPlacementCenter } from "../../src/store/server.js";
 import { sleep } from "../node/cluster.js";
 import { BenchMachine } from "../node/machine.js";

@@ -1,6 +1,6 @@
 // Sends the same call to every endpoint, and prints a table of the results, with the errors of the nodes that failed.
 
-import type { PlacementClient } from "../client/store/client.js";
+import type { PlacementClient } from "../store/client/client.js";
 import type { ClientOptions } from "./arguments.js";
 import { toCommandError, withClient } from "./client-session.js";
 import { CommandError, ExitStatus } from "./exit-status.js";

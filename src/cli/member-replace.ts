@@ -10,9 +10,9 @@ import {
   replaceMember as replace,
 } from "../admin/replace-member.js";
 import { PlacementError } from "../client/error.js";
-import type { ClusterMembers, PlacementClient } from "../client/store/client.js";
 import type { MetricsResponse } from "../gen/service_pb.js";
 import { adviceOf, remedy } from "../raft/remedies/remedy.js";
+import type { ClusterMembers, PlacementClient } from "../store/client/client.js";
 import { partlyDone } from "./client-session.js";
 import { CommandError, ExitStatus, usage } from "./exit-status.js";
 

@@ -3,8 +3,8 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { FailureDetail_Kind } from "../gen/service_pb.js";
+import { HANDLER_FAILED } from "../protocol/command-errors.js";
 import { errorDetail } from "../protocol/connect-errors.js";
-import { HANDLER_FAILED } from "../protocol/typed/errors.js";
 import { failureKind } from "../rpc/failure-detail.js";
 import { isTlsMismatch, TransportError } from "../rpc/transport-errors.js";
 

@@ -1,4 +1,4 @@
-// The version that a database reports in place of the version of a typed machine.
+// The versions and formats that members report to each other, whichever kind of state machine they run.
 
 /**
  * Every release of a database has this version, which is above that of any machine that it can follow. So the steps that enable a
@@ -9,4 +9,15 @@ export const DATABASE_VERSION = 0xffff;
 /** Returns a version for a table or a log record. The number of a database means nothing to people. */
 export function versionLabel(version: number): number | "database" {
   return version === DATABASE_VERSION ? "database" : version;
+}
+
+/** The newest format of typed machines that this version supports. */
+export const NEWEST_FORMAT = 8;
+
+/** What another member of the group reports about itself. */
+export interface MemberReport {
+  /** The time on its clock, in milliseconds since 1970. */
+  readonly wallClockMs: number;
+  /** The newest format of typed machines that its version of raft-node supports. */
+  readonly format: number;
 }

@@ -2,7 +2,6 @@
 
 import { createRouterTransport, type Interceptor, type Transport } from "@connectrpc/connect";
 import type { ClientDialer, PlacementClientOptions } from "../client/options.js";
-import { PlacementClient } from "../client/store/client.js";
 import { RaftNodeError } from "../raft/runtime/errors.js";
 import { TransportError } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";
@@ -10,6 +9,7 @@ import { LeaderCalls } from "../server/services/leader/leader-calls.js";
 import { abortedWith } from "../util/aborted-with.js";
 import { systemClock } from "../util/system-clock.js";
 import { finish } from "../util/work.js";
+import { PlacementClient } from "./client/client.js";
 import { encodeAllowFormat } from "./kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "./kv/kv-formats.js";
 import { commandLimitBytes, DEFAULT_MAX_VALUE_BYTES } from "./kv/kv-limits.js";

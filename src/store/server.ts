@@ -2,12 +2,12 @@
 
 import type { ConnectRouter } from "@connectrpc/connect";
 import type { HostAndPort } from "../rpc/dialing/address.js";
-import { embedRaftNode } from "../server/embed-raft-node.js";
 import type { EmbeddedNode, RaftGroup } from "../server/embedded-node.js";
 import { consoleFiles } from "../server/http/console-files.js";
 import type { WithAddresses } from "../server/process/address-list.js";
 import { clientsAddressAt } from "../server/process/addresses.js";
 import { findStartProblems } from "../server/process/host-process.js";
+import { embedRaftNode } from "../start/embed-raft-node.js";
 import { memoryShare } from "../util/memory-limit.js";
 import { systemClock } from "../util/system-clock.js";
 import {

@@ -7,8 +7,8 @@ import { toCommandError } from "../../src/cli/client-session.js";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { type MembershipClient, replaceMember } from "../../src/cli/member-replace.js";
 import { PlacementError } from "../../src/client/error.js";
-import type { ClusterMember, ClusterMembers, RequestOptions } from "../../src/client/store/client.js";
 import { type MetricsResponse, MetricsResponseSchema, Role } from "../../src/gen/service_pb.js";
+import type { ClusterMember, ClusterMembers, RequestOptions } from "../../src/store/client/client.js";
 import { simulateTime } from "./surroundings.js";
 
 beforeEach(simulateTime);

@@ -10,7 +10,6 @@ import {
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { FailoverTransport } from "../../src/client/cluster/failover-transport.js";
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
-import { PlacementClient, type PlacementClientOptions } from "../../src/client/store/client.js";
 import { DatabaseService, ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
 import {
   ERROR_TABLE,
@@ -20,8 +19,9 @@ import {
 } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { overloaded } from "../../src/raft/runtime/requests/request-errors.js";
+import { PlacementClient, type PlacementClientOptions } from "../../src/store/client/client.js";
+import { FaultyNetwork } from "../store/client/faulty-network.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
-import { FaultyNetwork } from "./store/faulty-network.js";
 
 beforeEach(() => {
   vi.useFakeTimers(SIMULATED_TIMERS);

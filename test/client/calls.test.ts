@@ -2,7 +2,6 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient, type ReadOptions } from "../../src/client/store/client.js";
 import {
   KvService,
   RaftAdminService,
@@ -11,9 +10,10 @@ import {
 } from "../../src/gen/service_pb.js";
 import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
+import { PlacementClient, type ReadOptions } from "../../src/store/client/client.js";
+import { FaultyNetwork } from "../store/client/faulty-network.js";
 import { turnsUntil } from "../store/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
-import { FaultyNetwork } from "./store/faulty-network.js";
 
 beforeEach(() => {
   vi.useFakeTimers(SIMULATED_TIMERS);

@@ -2,9 +2,9 @@
 
 import { expect, test } from "vitest";
 import { tlsForConnections } from "../../src/client/client-dialer.js";
-import { PlacementClient } from "../../src/client/store/client.js";
 import { authorizationHeader } from "../../src/protocol/bearer.js";
 import { TlsConfigInvalid } from "../../src/rpc/dialing/tls.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 
 test("the authorization header uses the current token, or is omitted without one", () => {
   const tokens = ["one", undefined, "two"];

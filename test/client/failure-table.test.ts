@@ -2,13 +2,13 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
-import { callerError } from "../../src/client/database/remote-errors.js";
 import { failureOf } from "../../src/client/error.js";
 import { endsFeed } from "../../src/client/failure-table.js";
+import { callerError } from "../../src/database/client/remote-errors.js";
+import { notExposed } from "../../src/database/server/exposed/remote-output.js";
 import { outOfMemory, tooLarge } from "../../src/rpc/calls/call.js";
 import { classifyFailure } from "../../src/rpc/transport-errors.js";
 import { callErrorOf, connectErrorOf } from "../../src/rpc/wire/call-error.js";
-import { notExposed } from "../../src/server/services/exposed/remote-output.js";
 import { endOf, inOrder, scriptedClient } from "./scripted-nodes.js";
 
 const received = (error: ConnectError): ConnectError =>

@@ -7,7 +7,7 @@ import { createClient, type HandlerContext } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { clientDialer } from "../../src/client/client-dialer.js";
-import { clusterTransport } from "../../src/client/cluster/node.js";
+import { clusterTransport } from "../../src/client/cluster/node-transport.js";
 import { resumeStream } from "../../src/client/cluster/resume-stream.js";
 import { KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { type Connection, connectionKey } from "../../src/rpc/connection.js";

@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { PlacementClient } from "../../src/client/store/client.js";
+import type { PlacementClient } from "../../src/store/client/client.js";
 import { clientOf } from "../support/client.js";
 import { deletedMs } from "../support/deletions.js";
 import type { TestProcess } from "../support/test-process.js";

@@ -17,7 +17,6 @@ import {
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import type { PlacementClient } from "../../src/client/store/client.js";
 import {
   KV,
   Maintenance,
@@ -28,6 +27,7 @@ import {
 } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, RaftAdminService } from "../../src/gen/service_pb.js";
 import { framed } from "../../src/rpc/wire/message-frames.js";
+import type { PlacementClient } from "../../src/store/client/client.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";

@@ -5,7 +5,7 @@ import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFi
 import { createServer } from "node:http2";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/client/store/client.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { run, runOk, start, startListening } from "./support.js";

@@ -5,7 +5,8 @@
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
-import { DATABASE_VERSION, formatWith, NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
+import { formatWith, NEWEST_COMMAND_FORMAT } from "../../src/database/formats.js";
+import { DATABASE_VERSION } from "../../src/protocol/machine-version.js";
 import { formatOf } from "../../src/raft/storage/log/records/log-format.js";
 import { LogInspector } from "../../src/raft/storage/tools/inspect-log.js";
 import { clientOf } from "../support/client.js";

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { defineDurableMachine, table } from "../../src/machine/index.js";
+import { defineDurableMachine, table } from "../../src/database/index.js";
 import { addressesFor, startNode, TICK_MS } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 

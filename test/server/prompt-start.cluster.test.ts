@@ -2,7 +2,7 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { embedRaftNode } from "../../src/index.js";
-import { first as machine } from "../machine/command-machines/migration/releases.js";
+import { first as machine } from "../database/command-machines/migration/releases.js";
 import { addressesFor } from "../support/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 

@@ -3,14 +3,14 @@
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { type RecoverOptions, recoverNode } from "../../src/admin/recovery/recover-node.js";
-import { clusterTransport } from "../../src/client/cluster/node.js";
+import { clusterTransport } from "../../src/client/cluster/node-transport.js";
 import { resumeStream } from "../../src/client/cluster/resume-stream.js";
-import { PlacementClient } from "../../src/client/store/client.js";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { embedRaftNode } from "../../src/index.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 import { startPlacementCenter } from "../../src/store/server.js";
-import { first } from "../machine/command-machines/migration/releases.js";
+import { first } from "../database/command-machines/migration/releases.js";
 import { clientOf } from "../support/client.js";
 import { drain } from "../support/iteration.js";
 import { addressesFor, type TestAddress } from "../support/nodes.js";

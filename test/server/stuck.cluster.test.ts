@@ -7,9 +7,9 @@ import { DatabaseService, KvService, RaftMetricsService } from "../../src/gen/se
 import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js";
 import type { Cancel } from "../../src/util/clock.js";
 import { runInProcess } from "../cli/recorded-output.js";
-import { NODE } from "../client/database/job-nodes.js";
-import { MINE } from "../client/database/jobs.js";
-import { PATIENT } from "../client/database/shop.js";
+import { NODE } from "../database/client/job-nodes.js";
+import { MINE } from "../database/client/jobs.js";
+import { PATIENT } from "../database/client/shop.js";
 import { TestCluster } from "../store/cluster.js";
 import { errorOf, transportTo } from "../support/calls.js";
 import { gate } from "../support/gate.js";

@@ -14,7 +14,6 @@ import {
   createGrpcWebTransport,
 } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/client/store/client.js";
 import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import {
   ExistsRequestSchema,
@@ -27,6 +26,7 @@ import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { WatchedFile } from "../../src/server/files/watched-file.js";
 import { ACCESS_ROLES, type AccessRole } from "../../src/server/services/access/access-policy.js";
 import { createToken, type TokenEntry, tokenLines } from "../../src/server/services/access/access-tokens.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 import type { PlacementConfig } from "../../src/store/config.js";
 import { startPlacementCenter } from "../../src/store/server.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";

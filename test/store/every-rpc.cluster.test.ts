@@ -7,7 +7,6 @@ import type { DescMethod, DescService } from "@bufbuild/protobuf";
 import { Code, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/client/store/client.js";
 import { Auth, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import {
   CallService,
@@ -21,6 +20,7 @@ import {
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/raft/transport/headers.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../src/server/services/access/access-policy.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { errorOfCall, everyMethod } from "../support/every-method.js";
 import { onceAllRespond } from "../support/nodes.js";

@@ -5,7 +5,6 @@ import { randomBytes } from "node:crypto";
 import type { DescMessage, DescMethod, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
 import { create } from "@bufbuild/protobuf";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { PlacementClient } from "../../src/client/store/client.js";
 import { Health } from "../../src/gen/grpc/health/v1/health_pb.js";
 import {
   type KeyRangeSchema,
@@ -16,6 +15,7 @@ import {
   TxnResponseSchema,
   type WatchEvent,
 } from "../../src/gen/service_pb.js";
+import { PlacementClient } from "../../src/store/client/client.js";
 import { limitTxnResponse } from "../../src/store/kv/service/kv-response-limits.js";
 import { TestCluster } from "./cluster.js";
 import type { ForeignClient } from "./foreign/foreign-client.js";

@@ -7,7 +7,7 @@ import { leadWhenElected } from "../../examples/leader-election.js";
 import { configuration } from "../../examples/live-config.js";
 import { instances, register } from "../../examples/service-registry.js";
 import { PlacementError } from "../../src/client/error.js";
-import type { PlacementClient } from "../../src/client/store/client.js";
+import type { PlacementClient } from "../../src/store/client/client.js";
 import { MemoryPlacementCenter } from "../../src/testing.js";
 import { clientOf } from "../support/client.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";

@@ -2,9 +2,9 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementError } from "../../src/client/error.js";
-import type { PlacementClient } from "../../src/client/store/client.js";
-import type { KeySelection } from "../../src/client/store/key-space.js";
-import type { WatchClientOptions, WatchedChange } from "../../src/client/store/watch.js";
+import type { PlacementClient } from "../../src/store/client/client.js";
+import type { KeySelection } from "../../src/store/client/key-space.js";
+import type { WatchClientOptions, WatchedChange } from "../../src/store/client/watch.js";
 import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
 

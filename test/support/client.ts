@@ -1,8 +1,8 @@
 // Clients and dialers that are closed when their test ends.
 
 import { onTestFinished } from "vitest";
-import { PlacementClient, type PlacementClientOptions } from "../../src/client/store/client.js";
 import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
+import { PlacementClient, type PlacementClientOptions } from "../../src/store/client/client.js";
 
 /** The default deadline is long enough for a busy machine. */
 export function clientOf(

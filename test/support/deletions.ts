@@ -1,4 +1,4 @@
-import type { PlacementClient } from "../../src/client/store/client.js";
+import type { PlacementClient } from "../../src/store/client/client.js";
 
 /** Resolves with the `performance.now()` at which a watch reports the deletion of the key. */
 export async function deletedMs(client: PlacementClient, key: string): Promise<number> {

@@ -3,12 +3,12 @@
 import { StructSchema } from "@bufbuild/protobuf/wkt";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { StoredValue } from "../../src/client/store/values.js";
-import { StateDecoder } from "../../src/machine/command-machines/memory/state-decoder.js";
+import { StateDecoder } from "../../src/database/command-machines/memory/state-decoder.js";
+import { decodeValue } from "../../src/database/protocol/values/plain-data.js";
 import { CommandRejected } from "../../src/protocol/command-rejected.js";
 import { rejectionError, rejectionOf } from "../../src/protocol/rejections.js";
-import { decodeValue } from "../../src/protocol/values/plain-data.js";
 import { JSON_CODEC } from "../../src/rpc/protocols/codecs.js";
+import { StoredValue } from "../../src/store/client/values.js";
 import { parseJson } from "../../src/util/json.js";
 import { finish } from "../../src/util/work.js";
 import { propertyRuns } from "../support/property.js";

@@ -1,10 +1,10 @@
 // Reads the rows of a database from a snapshot, in constant memory and without the application's code.
 
-import { isSupportedFormat } from "../../machine/formats.js";
-import { Ledger } from "../../machine/ledger/ledger.js";
-import { needsDatabase, parseProgram } from "../../machine/program/required-program.js";
-import { RecordKind, type StateRecord } from "../../machine/records.js";
-import { readRecords, startsAsRecords } from "../../machine/state/snapshot-body.js";
+import { isSupportedFormat } from "../../database/formats.js";
+import { Ledger } from "../../database/ledger/ledger.js";
+import { needsDatabase, parseProgram } from "../../database/program/required-program.js";
+import { RecordKind, type StateRecord } from "../../database/records.js";
+import { readRecords, startsAsRecords } from "../../database/state/snapshot-body.js";
 
 /** The rows of a larger slice outlive the young generation of the heap, which doubles the memory in use. */
 const SLICE_BYTES = 64 * 1024;

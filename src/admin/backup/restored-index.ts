@@ -1,7 +1,7 @@
 // Chooses the log index at which a restored group continues. The positions of a typed machine's change feed are log indexes, so
 // those of the lost history must not be used again. Other state machines may have stored the backup's index in their state.
 
-import { startsAsRecords } from "../../machine/state/snapshot-body.js";
+import { startsAsRecords } from "../../database/state/snapshot-body.js";
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
 import type { BackupBody } from "./state-format.js";
 

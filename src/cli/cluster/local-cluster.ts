@@ -1,7 +1,7 @@
 // Starts, monitors and stops the processes of a local cluster.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { PlacementClient } from "../../client/store/client.js";
+import { PlacementClient } from "../../store/client/client.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { toNodeArgs } from "../processes/node-args.js";
 import { describeExit, NodeProcess } from "../processes/node-process.js";

@@ -4,7 +4,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { newestLeader } from "../../admin/find-leader.js";
 import { PlacementError } from "../../client/error.js";
-import { type KvEntry, PlacementClient } from "../../client/store/client.js";
+import { type KvEntry, PlacementClient } from "../../store/client/client.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { DemoCluster } from "./demo-cluster.js";
 import type { DemoRecord } from "./records.js";

@@ -3,9 +3,9 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
-import { PROGRAM_FILE } from "../../machine/program/required-program.js";
-import { verifyMachineFile } from "../../machine/state/lmdb-record-store.js";
-import { MACHINE_FILE } from "../../machine/state/record-store.js";
+import { PROGRAM_FILE } from "../../database/program/required-program.js";
+import { verifyMachineFile } from "../../database/state/lmdb-record-store.js";
+import { MACHINE_FILE } from "../../database/state/record-store.js";
 import type { GroupId, LogIndex } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { fromRecord, wasRemoved } from "../../raft/runtime/membership/membership.js";

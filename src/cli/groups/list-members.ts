@@ -2,8 +2,8 @@
 
 import { byCluster } from "../../admin/diagnosis/clusters.js";
 import { hasResponded } from "../../admin/diagnosis/node-result.js";
-import type { ClusterMembers } from "../../client/store/client.js";
 import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { ClusterMembers } from "../../store/client/client.js";
 import { withClient } from "../client-session.js";
 import { queryNodes } from "../doctor/query-nodes.js";
 import type { Output } from "../output.js";

@@ -1,8 +1,8 @@
 // Deletes a range in batches. Completed batches stay deleted if a later one fails.
 
-import type { PlacementClient } from "../../client/store/client.js";
-import type { KeySelection } from "../../client/store/key-space.js";
-import type { DeletedRange } from "../../client/store/kv.js";
+import type { PlacementClient } from "../../store/client/client.js";
+import type { KeySelection } from "../../store/client/key-space.js";
+import type { DeletedRange } from "../../store/client/kv.js";
 import { partlyDone } from "../client-session.js";
 
 /** The maximum number of keys that a delete with a limit removes. */

@@ -1,6 +1,6 @@
 // Formats keys and values as lines of text and as JSON.
 
-import type { KeyedEntry, KvEntry } from "../../client/store/kv.js";
+import type { KeyedEntry, KvEntry } from "../../store/client/kv.js";
 import { printableLine } from "../printable.js";
 
 /** Decodes a value as UTF-8. Returns undefined if it is not valid UTF-8. */

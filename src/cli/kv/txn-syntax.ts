@@ -1,7 +1,7 @@
 // Parses the conditions and steps of a transaction from the command line.
 
 import { InvalidArgumentError } from "commander";
-import type { TxnCompare, TxnStep } from "../../client/store/kv.js";
+import type { TxnCompare, TxnStep } from "../../store/client/kv.js";
 
 const RELATIONS = { "=": "equal", "!=": "notEqual", "<": "less", ">": "greater" } as const;
 const COMPARE_EXAMPLES =

@@ -1,7 +1,7 @@
 // Writes the keys for a load test in large transactions, and removes them afterwards.
 
-import type { PlacementClient } from "../../client/store/client.js";
-import type { TxnStep } from "../../client/store/kv.js";
+import type { PlacementClient } from "../../store/client/client.js";
+import type { TxnStep } from "../../store/client/kv.js";
 import { loadKey } from "./operations.js";
 
 const KEYS_PER_TXN = 100;

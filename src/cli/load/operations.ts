@@ -1,7 +1,7 @@
 // The operations of a load test. Each one uses a random key under the test's own prefix.
 
-import type { PlacementClient } from "../../client/store/client.js";
 import { assertNever } from "../../raft/core/errors.js";
+import type { PlacementClient } from "../../store/client/client.js";
 
 export const OPERATION_KINDS = ["set", "get", "get-serializable", "txn", "range"] as const;
 export type OperationKind = (typeof OPERATION_KINDS)[number];

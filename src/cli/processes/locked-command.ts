@@ -3,7 +3,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Lock } from "../../client/store/lock.js";
+import type { Lock } from "../../store/client/lock.js";
 import { MAX_DELAY_MS } from "../../util/system-clock.js";
 import { hasCode, messageOf } from "../../util/thrown.js";
 import { LOCK_KEY_VARIABLE, LOCK_REVISION_VARIABLE } from "../arguments.js";

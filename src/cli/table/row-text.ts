@@ -1,10 +1,14 @@
 // The keys and rows of a table on a command line and in the output.
 
+import { describeConflict } from "../../database/engine/indexes/conflicting-row.js";
+import {
+  parseJsonText,
+  requireExactNumbers,
+  storedToJsonText,
+} from "../../database/protocol/values/json-text.js";
+import { keyText, parseKey } from "../../database/tables/key-text.js";
+import { encodeKey } from "../../database/tables/table-keys.js";
 import type { WriteRowsResponse } from "../../gen/service_pb.js";
-import { describeConflict } from "../../machine/database/indexes/conflicting-row.js";
-import { keyText, parseKey } from "../../machine/tables/key-text.js";
-import { encodeKey } from "../../machine/tables/table-keys.js";
-import { parseJsonText, requireExactNumbers, storedToJsonText } from "../../protocol/values/json-text.js";
 import { messageOf } from "../../util/thrown.js";
 import { usage } from "../exit-status.js";
 

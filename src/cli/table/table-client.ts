@@ -2,7 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import type { ClientChannel } from "../../client/store/channel.js";
+import { MAX_PAGE_ROWS } from "../../database/engine/operator/limits.js";
 import {
   type RowWriteSchema,
   type ScanRowsRequest,
@@ -11,7 +11,7 @@ import {
   TableService,
   type WriteRowsResponse,
 } from "../../gen/service_pb.js";
-import { MAX_PAGE_ROWS } from "../../machine/database/operator/limits.js";
+import type { ClientChannel } from "../../store/client/channel.js";
 import type { ClientOptions } from "../arguments.js";
 import { withChannel } from "../client-session.js";
 

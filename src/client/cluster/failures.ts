@@ -7,10 +7,10 @@
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { HANDLER_FAILED } from "../../protocol/command-errors.js";
 import { errorDetail, NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
 import { rejectionOf } from "../../protocol/rejections.js";
 import { hasSideEffects, isIdempotent, wasNotStarted } from "../../protocol/retry-safety.js";
-import { HANDLER_FAILED } from "../../protocol/typed/errors.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
 import { withOriginOf } from "../../rpc/wire/error-metadata.js";

@@ -1,7 +1,7 @@
 // Reports the failures of the `whileLeader` tasks in a process, for `doctor` and the metrics.
 
-import type { TaskHealth } from "../../machine/metrics/task-health.js";
 import type { GroupId } from "../../raft/core/types.js";
+import type { TaskHealth } from "../../raft/tasks/task-health.js";
 import type { Cancel } from "../../util/clock.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 

@@ -11,7 +11,6 @@ import type { NodeAccess } from "../security/access.js";
 import { openLocalToken } from "../security/local-token.js";
 import type { NodeCertificates } from "../security/node-certificates.js";
 import { NO_LOCAL_TOKEN } from "../services/access/access-tokens.js";
-import { hasExposure } from "../services/exposed/exposure.js";
 import { advertisedAddress } from "./addresses.js";
 import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
 import type { HostNetwork } from "./peers/host-network.js";
@@ -26,6 +25,16 @@ interface LimitedProcess {
   readonly dialer: ConnectDialer;
 }
 
+export const EXPOSE_OPTION_NAMES: readonly string[] = [
+  "commands",
+  "queries",
+  "views",
+  "leases",
+  "changes",
+  "authorize",
+  "dropsUnknownFields",
+];
+
 /** A healthy member responds within this time. */
 const QUESTION_TIMEOUT_MS = 2_000;
 
@@ -33,6 +42,13 @@ const QUESTION_TIMEOUT_MS = 2_000;
 export function statesLimit(options: Pick<CheckedHostOptions, "listen" | "access">): boolean {
   const hasServiceRoles = Object.keys(options.access?.serviceRoles ?? {}).length > 0;
   return hasServiceRoles || options.listen === undefined || listsServices(options);
+}
+
+/** Whether the options of a node or group limit its callers. Without a typed machine, `expose` may be a program's own setting. */
+export function hasExposure(options: object): boolean {
+  const { machine, expose } = Object(options);
+  if (typeof expose !== "object" || expose === null || Array.isArray(expose)) return false;
+  return machine !== undefined || Object.keys(expose).every((name) => EXPOSE_OPTION_NAMES.includes(name));
 }
 
 /** Whether the options of a node or a group have `expose` or `routes`. The store's routes are built in, and say nothing. */

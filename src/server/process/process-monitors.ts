@@ -6,7 +6,7 @@ import type { Logger } from "../../util/logger.js";
 import { DiskProbe } from "../monitoring/disk-probe.js";
 import { EventLoopDelay } from "../monitoring/event-loop-delay.js";
 import { GroupTotals } from "../monitoring/group-totals.js";
-import { MachineMonitor } from "../monitoring/machine-monitor.js";
+import { MachineMonitors } from "../monitoring/machine-monitors.js";
 import { OpenFiles } from "../monitoring/open-files.js";
 import { loadTracing, type Tracing } from "../monitoring/open-telemetry.js";
 import { RouteMetrics } from "../monitoring/route-metrics.js";
@@ -16,7 +16,7 @@ export interface ProcessMonitors {
   readonly openFiles: OpenFiles;
   readonly diskProbe: DiskProbe;
   readonly groupTotals: GroupTotals;
-  readonly machines: MachineMonitor;
+  readonly machines: MachineMonitors;
   readonly routeMetrics: RouteMetrics;
   /** Undefined if OpenTelemetry is not installed. */
   readonly tracing: Tracing | undefined;
@@ -37,7 +37,7 @@ export function startMonitors(
     openFiles,
     diskProbe: new DiskProbe(dataDir, clock),
     groupTotals: new GroupTotals(),
-    machines: new MachineMonitor(logger),
+    machines: new MachineMonitors(logger),
     routeMetrics: new RouteMetrics(),
     tracing: loadTracing(),
   };

@@ -1,14 +1,15 @@
 // RaftAdminService. Changes of membership and leadership are forwarded to the leader; snapshots and compaction are local.
 
+import type { MessageInitShape } from "@bufbuild/protobuf";
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
+import type { ReadStateRequest, ReadStateResponseSchema } from "../../gen/service_pb.js";
 import {
   CompactResponseSchema,
   RaftAdminService,
   TakeSnapshotResponseSchema,
   TransferLeaderResponseSchema,
 } from "../../gen/service_pb.js";
-import { type InspectedMachine, readState } from "../../machine/inspection/read-state.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
@@ -53,20 +54,24 @@ export interface LogLevelControl {
   change(level: string): Promise<void>;
 }
 
-/** The options of `adminRoutes`. */
-export interface AdminRoutesOptions extends MembershipCallsOptions {
+/** Returns one page of a state machine's state. */
+export type StateReader = (
+  request: ReadStateRequest,
+  signal: AbortSignal,
+) => Promise<MessageInitShape<typeof ReadStateResponseSchema>>;
+
+export interface AdminServiceOptions extends MembershipCallsOptions {
   readonly node: AdministeredNode;
   /** Without it, `LogLevel` fails with `unsupported`. */
   readonly logLevel?: LogLevelControl | undefined;
   /** Without it, `SkipEntry` fails with `unsupported`. */
   readonly skipping?: SkipEntryParts | undefined;
-  /** The result of `openMachine`. Without it, `ReadState` fails with `unsupported`. */
-  readonly machine?: InspectedMachine | undefined;
 }
 
-/** Mounts RaftAdminService on a Connect router. */
-export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter) => void {
-  const { node, calls, logLevel, machine } = options;
+export function adminService(
+  options: AdminServiceOptions & { readonly readState?: StateReader | undefined },
+): (router: ConnectRouter) => void {
+  const { node, calls, logLevel, readState } = options;
   const downloads = new SnapshotDownloads(node);
   return (router) =>
     router.service(RaftAdminService, {
@@ -126,14 +131,14 @@ export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter
       logLevel: ({ level }, context) => calls.own(context, () => changeLogLevel(logLevel, level)),
       readState: (request, context) =>
         calls.own(context, async () => {
-          if (machine === undefined) {
+          if (readState === undefined) {
             throw new ServiceError(
               "unsupported",
               "this node runs no typed machine, so it cannot show its state",
             );
           }
           requireState(node);
-          return readState(machine, request, context.signal);
+          return readState(request, context.signal);
         }),
       downloadSnapshot: ({ take, linearizable }, context) =>
         calls.stream(context, async function* (signal) {

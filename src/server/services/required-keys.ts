@@ -3,7 +3,7 @@
 import type { DescMethod } from "@bufbuild/protobuf";
 import type { Interceptor, MethodImplSpec } from "@connectrpc/connect";
 import { DatabaseService } from "../../gen/service_pb.js";
-import { RepeatableHandler } from "../../machine/sending/repeatable-handler.js";
+import { RepeatableHandler } from "../../protocol/keys/repeatable-handler.js";
 import { hasSideEffects, isIdempotent } from "../../protocol/retry-safety.js";
 
 export function requiringKeys(spec: MethodImplSpec): MethodImplSpec {

@@ -4,7 +4,7 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import { Election } from "../../gen/etcd/election_pb.js";
 import { Lock } from "../../gen/etcd/lock_pb.js";
 import { Auth, Cluster, KV, Lease, Maintenance, Watch } from "../../gen/etcd/rpc_pb.js";
-import type { HttpGateway } from "../../server/embed-options.js";
+import type { HttpGateway } from "../../start/embed-options.js";
 import { ETCD_PROBES } from "./etcd-probes.js";
 
 /** etcd 3.4 and later serve both. */

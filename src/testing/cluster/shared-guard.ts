@@ -1,9 +1,9 @@
 // Skips a command that exceeds a limit of the runtime, as the members of a real group do. All nodes of a test cluster share one
 // guard, so they need no protocol to agree.
 
+import { SKIPPED_OUTCOME } from "../../database/ledger/entry-format.js";
 import { type Entry, EntryType } from "../../gen/eraftpb_pb.js";
-import { RuntimeLimitExceeded } from "../../machine/errors.js";
-import { SKIPPED_OUTCOME } from "../../machine/ledger/entry-format.js";
+import { RuntimeLimitExceeded } from "../../protocol/apply-errors.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
 import type { ApplyGuard } from "../../raft/runtime/apply/apply-guard.js";

@@ -1,6 +1,6 @@
 // The entry point of the test cluster.
 
-import { Machine } from "../../machine/machine.js";
+import { Machine } from "../../database/machine.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { Logger } from "../../util/logger.js";
 import { factoryDriver, type MachineDriver, type MachineFactory, type Releases } from "./machine-driver.js";

@@ -1,10 +1,10 @@
 // Copies the state of a typed machine, so that a test can keep it, compare it and print it.
 
 import { inspect } from "node:util";
-import type { Copied, MachineTypes } from "../../machine/definition.js";
-import { RecordTable } from "../../machine/tables/table.js";
-import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { copyValue } from "../../protocol/values/plain-data.js";
+import type { Copied, MachineTypes } from "../../database/definition.js";
+import { copyValue } from "../../database/protocol/values/plain-data.js";
+import { RecordTable } from "../../database/tables/table.js";
+import type { TypedStateMachine } from "../../database/typed-state-machine.js";
 import type { LogIndex } from "../../raft/core/types.js";
 
 /** Assertions see the rows that the table has now. Its methods still read the node, because tests poll them. */

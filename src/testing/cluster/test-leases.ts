@@ -1,8 +1,8 @@
 // The leases of a node in a test cluster. The test's own calls advance the simulated time, and periodic renewals follow it.
 
-import type { LeaseSource } from "../../protocol/leases/lease-source.js";
-import { leaseTable } from "../../protocol/leases/lease-table.js";
-import type { LeaseTable } from "../../protocol/leases/lease-types.js";
+import type { LeaseSource } from "../../database/protocol/leases/lease-source.js";
+import { leaseTable } from "../../database/protocol/leases/lease-table.js";
+import type { LeaseTable } from "../../database/protocol/leases/lease-types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { NodeProcess } from "./node-process.js";
 

@@ -1,19 +1,20 @@
 // A node of a test cluster that runs a typed machine.
 
-import { readOnlyError } from "../../machine/command-machines/memory/scope.js";
-import { requiringIndexes } from "../../machine/database/indexes/unfinished-index.js";
-import type { Copied } from "../../machine/definition.js";
-import { NEWEST_FORMAT } from "../../machine/formats.js";
-import type { Machine } from "../../machine/machine.js";
-import type { ReplicaViews } from "../../machine/replica/local-views.js";
-import { type DatabaseMethods, type Replica, routedReplica } from "../../machine/replica/replica.js";
-import { whenReadable } from "../../machine/replica/run-query.js";
-import type { TableScanner } from "../../machine/replica/table-scan.js";
-import type { CommandOptions } from "../../machine/sending/command-sender.js";
-import type { MemberReport, ReplicaServices } from "../../machine/sending/replica-port.js";
-import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { LeasesMember } from "../../protocol/leases/lease-types.js";
-import { encodeValue } from "../../protocol/values/plain-data.js";
+import { readOnlyError } from "../../database/command-machines/memory/scope.js";
+import type { Copied } from "../../database/definition.js";
+import { requiringIndexes } from "../../database/engine/indexes/unfinished-index.js";
+import type { Machine } from "../../database/machine.js";
+import type { LeasesMember } from "../../database/protocol/leases/lease-types.js";
+import { encodeValue } from "../../database/protocol/values/plain-data.js";
+import type { ReplicaViews } from "../../database/replica/local-views.js";
+import { type DatabaseMethods, type Replica, routedReplica } from "../../database/replica/replica.js";
+import { whenReadable } from "../../database/replica/run-query.js";
+import type { TableScanner } from "../../database/replica/table-scan.js";
+import type { ReplicaServices } from "../../database/sending/replica-port.js";
+import type { TypedStateMachine } from "../../database/typed-state-machine.js";
+import type { CommandOptions } from "../../protocol/keys/command-options.js";
+import type { MemberReport } from "../../protocol/machine-version.js";
+import { NEWEST_FORMAT } from "../../protocol/machine-version.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";

@@ -1,7 +1,7 @@
 // The views of a node in a test cluster. Whatever waits for the leader advances the simulated time, as a query does.
 
-import type { ReplicaViewFunction } from "../../machine/replica/local-views.js";
-import type { AnyTables, View, ViewUpdate } from "../../protocol/views/view-types.js";
+import type { AnyTables, View, ViewUpdate } from "../../database/protocol/views/view-types.js";
+import type { ReplicaViewFunction } from "../../database/replica/local-views.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { NodeProcess } from "./node-process.js";
 

@@ -1,15 +1,15 @@
 // Creates and inspects the replicas of a typed machine.
 
 import { inspect } from "node:util";
-import { detached } from "../../machine/command-machines/detached.js";
-import { hasFeature, versionName } from "../../machine/formats.js";
-import { decodeEntry, Outcome } from "../../machine/ledger/entry-format.js";
-import type { Machine } from "../../machine/machine.js";
-import { openWithProgramFile } from "../../machine/open-machine.js";
-import { PROGRAM_FILE, type ProgramFile } from "../../machine/program/required-program.js";
-import { RecordTable } from "../../machine/tables/table.js";
+import { detached } from "../../database/command-machines/detached.js";
+import { hasFeature, versionName } from "../../database/formats.js";
+import { decodeEntry, Outcome } from "../../database/ledger/entry-format.js";
+import type { Machine } from "../../database/machine.js";
+import { openWithProgramFile } from "../../database/open-machine.js";
+import { PROGRAM_FILE, type ProgramFile } from "../../database/program/required-program.js";
+import { decodeValue } from "../../database/protocol/values/plain-data.js";
+import { RecordTable } from "../../database/tables/table.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
-import { decodeValue } from "../../protocol/values/plain-data.js";
 import { safeLogger } from "../../raft/runtime/safe-logger.js";
 import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import type { Logger } from "../../util/logger.js";

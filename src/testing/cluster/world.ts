@@ -1,6 +1,6 @@
 // The environment that the nodes of a test cluster share: simulated time, a network and a source of randomness.
 
-import type { CommandOptions } from "../../machine/sending/command-sender.js";
+import type { CommandOptions } from "../../protocol/keys/command-options.js";
 import type { NodeId } from "../../raft/core/types.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { MemoryNetwork } from "../memory-network.js";

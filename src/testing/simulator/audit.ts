@@ -5,7 +5,7 @@
 // lagging one receives nothing but snapshots. Finally, the nodes of the run must match the reference.
 // In an upgrade, the previous release applies the commands too, for as long as it could be a member.
 
-import { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { TypedStateMachine } from "../../database/typed-state-machine.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { messageOf } from "../../util/thrown.js";

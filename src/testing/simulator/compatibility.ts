@@ -1,6 +1,6 @@
 // The rule that `simulate` and `replay` check: two releases apply every command alike until a new version is enabled.
 
-import { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { TypedStateMachine } from "../../database/typed-state-machine.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 
 export const RELEASES_DIFFER =

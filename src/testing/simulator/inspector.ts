@@ -1,6 +1,6 @@
 // Reads the snapshot and the comparable state of a replica.
 
-import { NotYetReadable } from "../../machine/errors.js";
+import { NotYetReadable } from "../../database/errors.js";
 import type { OpenMachine } from "../cluster/machine-driver.js";
 import { START_TIME_MS } from "../cluster/world.js";
 import { collectBody } from "../memory-snapshots.js";

@@ -1,10 +1,10 @@
 // The faults that operators cause on the nodes of a typed machine: they set a clock wrongly, or start a release that does not fit.
 
-import { databaseMachine } from "../../machine/database/database-machine.js";
-import { WrongRelease } from "../../machine/errors.js";
-import { hasFeature } from "../../machine/formats.js";
-import { Machine } from "../../machine/machine.js";
-import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { databaseMachine } from "../../database/engine/database-machine.js";
+import { hasFeature } from "../../database/formats.js";
+import { Machine } from "../../database/machine.js";
+import type { TypedStateMachine } from "../../database/typed-state-machine.js";
+import { WrongRelease } from "../../protocol/apply-errors.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import type { MachineDriver, Releases } from "../cluster/machine-driver.js";

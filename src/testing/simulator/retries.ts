@@ -1,8 +1,8 @@
 // Gives some typed commands an idempotency key, and sends them again much later: to other nodes, after faults, and to other releases.
 
-import type { CommandOptions } from "../../machine/sending/command-sender.js";
+import { copyValue } from "../../database/protocol/values/plain-data.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
-import { copyValue } from "../../protocol/values/plain-data.js";
+import type { CommandOptions } from "../../protocol/keys/command-options.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { maxOf } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";

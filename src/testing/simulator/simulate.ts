@@ -1,7 +1,7 @@
 // The entry point of the simulator for users' state machines.
 
-import type { Copied } from "../../machine/definition.js";
-import type { Machine } from "../../machine/machine.js";
+import type { Copied } from "../../database/definition.js";
+import type { Machine } from "../../database/machine.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { requireInteger } from "../arguments.js";
 import type { MachineFactory } from "../cluster/machine-driver.js";

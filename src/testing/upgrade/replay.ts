@@ -3,10 +3,10 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { detached } from "../../machine/command-machines/detached.js";
-import { Machine } from "../../machine/machine.js";
-import { openMachine } from "../../machine/open-machine.js";
-import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { detached } from "../../database/command-machines/detached.js";
+import { Machine } from "../../database/machine.js";
+import { openMachine } from "../../database/open-machine.js";
+import type { TypedStateMachine } from "../../database/typed-state-machine.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import type { Command } from "../../raft/runtime/ports/state-machine.js";

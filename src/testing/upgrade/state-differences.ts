@@ -1,9 +1,9 @@
 // Compares the states of two releases, which may be larger than memory.
 
 import { Readable } from "node:stream";
-import type { Machine } from "../../machine/machine.js";
-import { openMachine } from "../../machine/open-machine.js";
-import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import type { Machine } from "../../database/machine.js";
+import { openMachine } from "../../database/open-machine.js";
+import type { TypedStateMachine } from "../../database/typed-state-machine.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import type { ContentRecord, StateContents } from "../../raft/runtime/ports/state-machine.js";
 import { collectBody } from "../memory-snapshots.js";

@@ -24,12 +24,12 @@ import {
 } from "../../../src/admin/backup/backups.js";
 import type { BackupProgress } from "../../../src/admin/backup/state-format.js";
 import { PlacementError } from "../../../src/client/error.js";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import { MetricsResponseSchema } from "../../../src/gen/service_pb.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { members } from "../../cli/doctor/responses.js";
 import { replace, systemError } from "../../cli/surroundings.js";

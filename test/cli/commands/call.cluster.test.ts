@@ -1,7 +1,7 @@
 // `call` against a real node: its output and its exit statuses.
 
 import { expect, test } from "vitest";
-import { startShop } from "../../client/database/shop.js";
+import { startShop } from "../../database/client/shop.js";
 import { freePorts } from "../../support/ports.js";
 import { runInProcess } from "../recorded-output.js";
 

@@ -10,7 +10,7 @@ import {
   runOperation,
 } from "../../../src/cli/load/operations.js";
 import { PlacementError } from "../../../src/client/error.js";
-import { PlacementClient } from "../../../src/client/store/client.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import { delay } from "../../../src/util/delay.js";
 import { systemClock } from "../../../src/util/system-clock.js";
 import { replace, simulateTime } from "../surroundings.js";

@@ -3,11 +3,11 @@
 import { Code, ConnectError, type ServiceImpl } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { writeLoadKeys } from "../../../src/cli/load/load-keys.js";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { transportLimits } from "../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import { soon } from "../../store/memory-node.js";
 import { runInProcess } from "../recorded-output.js";
 

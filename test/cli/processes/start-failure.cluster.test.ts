@@ -14,7 +14,7 @@ import { NodeAccess } from "../../../src/server/security/access.js";
 import { Certificates } from "../../../src/server/security/tls.js";
 import { AccessConfigInvalid } from "../../../src/server/services/access/access-tokens.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { startShopNode } from "../../client/database/shop.js";
+import { startShopNode } from "../../database/client/shop.js";
 import { addressesFor } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { systemError } from "../surroundings.js";

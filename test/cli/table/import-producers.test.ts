@@ -2,7 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { decodeValue } from "../../../src/protocol/values/plain-data.js";
+import { decodeValue } from "../../../src/database/protocol/values/plain-data.js";
 import { EXPORT, read } from "./read-file.js";
 
 const USERS = [

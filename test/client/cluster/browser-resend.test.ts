@@ -4,14 +4,14 @@ import { Code, ConnectError, createClient, createRouterTransport } from "@connec
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { expect, onTestFinished, test } from "vitest";
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
-import { DatabaseCalls } from "../../../src/client/database/database-calls.js";
+import { DatabaseCalls } from "../../../src/database/client/database-calls.js";
+import { encodeValue } from "../../../src/database/protocol/values/plain-data.js";
+import { notExposed, sessionExpired } from "../../../src/database/server/exposed/remote-output.js";
 import { DatabaseService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { errorDetail, statedOutcome } from "../../../src/protocol/connect-errors.js";
 import { markAsNotStarted } from "../../../src/protocol/retry-safety.js";
-import { encodeValue } from "../../../src/protocol/values/plain-data.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { tooLarge } from "../../../src/rpc/calls/call.js";
-import { notExposed, sessionExpired } from "../../../src/server/services/exposed/remote-output.js";
 import { Topics } from "../../server/services/own-service.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
 import { failsWith } from "../scripted-nodes.js";

@@ -9,16 +9,16 @@ import {
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
 import { resumeStream } from "../../../src/client/cluster/resume-stream.js";
-import { remoteDatabase } from "../../../src/client/database/remote-database.js";
 import type { ClientDialer } from "../../../src/client/options.js";
-import { PlacementClient } from "../../../src/client/store/client.js";
+import { remoteDatabase } from "../../../src/database/client/remote-database.js";
+import { encodeValue } from "../../../src/database/protocol/values/plain-data.js";
 import { DatabaseService, KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { encodeValue } from "../../../src/protocol/values/plain-data.js";
 import type { CandidateConnection } from "../../../src/rpc/dialing/peer-dialer.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import { delay } from "../../../src/util/delay.js";
 import { MAX_DELAY_MS, systemClock } from "../../../src/util/system-clock.js";
+import type { machine } from "../../database/client/jobs.js";
 import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
-import type { machine } from "../database/jobs.js";
 import { endOf, failsWith, REFUSED } from "../scripted-nodes.js";
 
 beforeEach(() => {

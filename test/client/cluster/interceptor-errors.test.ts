@@ -3,10 +3,10 @@
 import { Code, ConnectError, createRouterTransport, type Interceptor } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
-import { DatabaseCalls } from "../../../src/client/database/database-calls.js";
+import { DatabaseCalls } from "../../../src/database/client/database-calls.js";
+import { handlerFailed, sessionExpired } from "../../../src/database/server/exposed/remote-output.js";
 import { DatabaseService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import { handlerFailed, sessionExpired } from "../../../src/server/services/exposed/remote-output.js";
 import { failureOf } from "../../support/failure.js";
 import { failsWith } from "../scripted-nodes.js";
 

@@ -3,10 +3,10 @@
 import { type ConnectRouter, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
-import { DatabaseCalls } from "../../../src/client/database/database-calls.js";
+import { DatabaseCalls } from "../../../src/database/client/database-calls.js";
+import { encodeValue } from "../../../src/database/protocol/values/plain-data.js";
+import { handlerFailed } from "../../../src/database/server/exposed/remote-output.js";
 import { DatabaseService, RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { encodeValue } from "../../../src/protocol/values/plain-data.js";
-import { handlerFailed } from "../../../src/server/services/exposed/remote-output.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
 import { LOST } from "../scripted-nodes.js";
 

@@ -3,7 +3,7 @@
 import { Code, ConnectError, createRouterTransport, type Interceptor } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
-import { DatabaseCalls } from "../../../src/client/database/database-calls.js";
+import { DatabaseCalls } from "../../../src/database/client/database-calls.js";
 import { DatabaseService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
 import { failsWith } from "../scripted-nodes.js";

@@ -1,10 +1,10 @@
 // The package's clients of the store and of database-node.mjs behind one interface, with their calls and their streams.
 
 import { z } from "zod";
-import { connectDatabase } from "../../../src/client/cluster/node.js";
-import type { RemoteDatabase } from "../../../src/client/database/remote-database.js";
-import { PlacementClient } from "../../../src/client/store/client.js";
+import { connectDatabase } from "../../../src/database/client/connect-database.js";
+import type { RemoteDatabase } from "../../../src/database/client/remote-database.js";
 import { defineDatabase, table } from "../../../src/index.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import { CLUSTER_ID } from "./cluster.js";
 import { seenChange } from "./workers.js";
 

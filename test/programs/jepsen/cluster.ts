@@ -1,8 +1,8 @@
 // A cluster of real nodes, each with its own name, proxy, ports and folder. Members can join and leave.
 
 import { join } from "node:path";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import { readLocalToken } from "../../../src/server/security/local-token.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { buildShim } from "../../raft/storage/power-cut.js";
 import { freePorts } from "../../support/ports.js";

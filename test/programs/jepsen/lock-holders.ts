@@ -1,8 +1,8 @@
 // Workers compete for one lock, each with its own lease. They hold it, read its key, and release it or let the lease expire.
 // While a lease is valid, its key must exist and no other worker may hold the lock.
 
-import type { PlacementClient } from "../../../src/client/store/client.js";
-import type { Lock } from "../../../src/client/store/lock.js";
+import type { PlacementClient } from "../../../src/store/client/client.js";
+import type { Lock } from "../../../src/store/client/lock.js";
 import { recordFailure } from "./register-client.js";
 import type { WorkerContext } from "./workers.js";
 

@@ -2,7 +2,7 @@
 // lasts a while and is then repaired. One of each kind may be active at a time.
 
 import { PlacementError } from "../../../src/client/error.js";
-import type { PlacementClient } from "../../../src/client/store/client.js";
+import type { PlacementClient } from "../../../src/store/client/client.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Cluster } from "./cluster.js";
 import type { Party } from "./links.js";

@@ -5,8 +5,8 @@ import { fromBinary } from "@bufbuild/protobuf";
 import { type Client, ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { PlacementError } from "../../../src/client/error.js";
-import type { PlacementClient } from "../../../src/client/store/client.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import type { PlacementClient } from "../../../src/store/client/client.js";
 import type { Record } from "./record.js";
 
 export interface Known {

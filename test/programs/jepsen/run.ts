@@ -4,9 +4,9 @@
 import { setMaxListeners } from "node:events";
 import { mkdirSync, readFileSync } from "node:fs";
 import { createClient } from "@connectrpc/connect";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import { Random } from "../../../src/testing/time/random.js";
 import { type CheckResult, checkRecord, type FinalState } from "./checker.js";
 import { Cluster } from "./cluster.js";

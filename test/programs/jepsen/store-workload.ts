@@ -1,9 +1,9 @@
 // The clients of the key-value store: registers through three APIs, accounts, locks and watches.
 
 import { createClient } from "@connectrpc/connect";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { FinalState } from "./checker.js";
 import type { Cluster } from "./cluster.js";

@@ -1,8 +1,8 @@
 // The workloads that run during faults: register operations including compare-and-set, transfers between accounts, and watchers
 // of every change.
 
-import type { PlacementClient } from "../../../src/client/store/client.js";
-import type { KeyedEntry } from "../../../src/client/store/kv.js";
+import type { PlacementClient } from "../../../src/store/client/client.js";
+import type { KeyedEntry } from "../../../src/store/client/kv.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Operation } from "../simulation/linearizability.js";
 import type { Record, SeenChange, WatchRecord } from "./record.js";

@@ -1,15 +1,15 @@
 // One node of the search, with its folder, its address and the real process that runs there.
 
+import type { MachineGroupOptions } from "../../../src/database/server/machine-group.js";
 import type { GroupId, NodeId } from "../../../src/raft/core/types.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
-import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
-import type { MachineGroupOptions } from "../../../src/server/group/machine-group.js";
-import type { RaftHost } from "../../../src/server/host/raft-host.js";
-import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import type { MembersOption } from "../../../src/server/process/node-options.js";
+import { embedRaftNode } from "../../../src/start/embed-raft-node.js";
+import type { RaftHost } from "../../../src/start/raft-host.js";
+import { startRaftHost } from "../../../src/start/start-raft-host.js";
 import type { Logger } from "../../../src/util/logger.js";
 import { HOST, Link } from "./link.js";
 import { databaseReplica, type Replica, shardReplica, WORD_DATABASE } from "./replica.js";

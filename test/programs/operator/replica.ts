@@ -1,11 +1,11 @@
 // One interface to the two state machines that the search runs: a set of words that can split, and a database of words.
 
 import { z } from "zod";
-import { defineDatabase, table } from "../../../src/machine/index.js";
+import { defineDatabase, table } from "../../../src/database/index.js";
+import type { MachineGroup } from "../../../src/database/server/machine-group.js";
 import type { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import type { RaftGroup } from "../../../src/server/embedded-node.js";
-import type { MachineGroup } from "../../../src/server/group/machine-group.js";
 import type { Shard } from "./shard.js";
 
 export interface Replica extends Pick<RaftGroup<StateMachine>, "groupId" | "node"> {

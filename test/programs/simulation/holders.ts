@@ -12,7 +12,7 @@ import { type CallResult, type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { Observation } from "./observation.js";
 
-/** The share of the TTL for which a lease is trusted without renewal, as in src/client/store/lease.ts. */
+/** The share of the TTL for which a lease is trusted without renewal, as in src/store/client/lease.ts. */
 const TRUSTED_SHARE = 0.9;
 const LOCK = "lock/";
 const TIMEOUT_MS = 500;

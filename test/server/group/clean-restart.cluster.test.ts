@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { embedRaftNode, type Machine, startRaftHost } from "../../../src/index.js";
 import { replay } from "../../../src/testing.js";
-import { first, inMemory } from "../../machine/command-machines/migration/releases.js";
+import { first, inMemory } from "../../database/command-machines/migration/releases.js";
 import { watchedLogger } from "../../raft/storage/support.js";
 import { ANY_PORT, addressesFor, startNode } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { Code, createClient } from "@connectrpc/connect";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { z } from "zod";
+import { LmdbRecordStore } from "../../../src/database/state/lmdb-record-store.js";
 import { Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import {
   defineDatabase,
@@ -14,7 +15,6 @@ import {
   type Table,
   table,
 } from "../../../src/index.js";
-import { LmdbRecordStore } from "../../../src/machine/state/lmdb-record-store.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import { WrittenFile } from "../../../src/raft/storage/lmdb/written-file.js";
 import { damagedRecord } from "../../../src/raft/storage/storage-fault.js";

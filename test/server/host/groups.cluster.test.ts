@@ -8,7 +8,7 @@ import { describe, expect, test } from "vitest";
 import { GroupState, RaftHostService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
-import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
+import { startRaftHost } from "../../../src/start/start-raft-host.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { transportTo } from "../../support/calls.js";
 import { addressesFor, onceAllRespond, startNode } from "../../support/nodes.js";

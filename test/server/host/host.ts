@@ -1,13 +1,13 @@
 // A process that hosts groups on real files but serves no clients, for tests of its internals.
 
 import { onTestFinished } from "vitest";
-import type { EmbedOptions } from "../../../src/server/embed-options.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import { bytesKind } from "../../../src/server/group/kinds/bytes-kind.js";
 import { HostedGroups } from "../../../src/server/host/groups/hosted-groups.js";
 import type { CheckedHostOptions } from "../../../src/server/process/host-options.js";
 import { openProcess } from "../../../src/server/process/host-process.js";
 import { checkHostOptions } from "../../../src/server/process/node-options.js";
+import type { EmbedOptions } from "../../../src/start/embed-options.js";
 import { ANY_PORT, startWords } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";

@@ -3,7 +3,7 @@
 import { expect } from "vitest";
 import type { Command } from "../../../src/raft/runtime/ports/state-machine.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
-import type { RaftHost, RaftHostOptions } from "../../../src/server/host/raft-host.js";
+import type { RaftHost, RaftHostOptions } from "../../../src/start/raft-host.js";
 import { addressesFor, startHost, type TestAddress } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";

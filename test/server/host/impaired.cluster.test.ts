@@ -8,7 +8,7 @@ import { expect, test, vi } from "vitest";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
-import type { RaftHost } from "../../../src/server/host/raft-host.js";
+import type { RaftHost } from "../../../src/start/raft-host.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { gate } from "../../support/gate.js";
 import { addressesFor, startHost, type TestAddress } from "../../support/nodes.js";

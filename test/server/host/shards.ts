@@ -1,7 +1,7 @@
 // Processes whose groups hold words and can split, on real files and sockets.
 
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
-import type { RaftHost } from "../../../src/server/host/raft-host.js";
+import type { RaftHost } from "../../../src/start/raft-host.js";
 import type { TestAddress } from "../../support/nodes.js";
 import { startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

@@ -2,9 +2,9 @@
 
 import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import { forwardToLeader } from "../../../src/index.js";
 import type { RunningProcess } from "../../../src/server/embedded-node.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import type { PlacementCenter } from "../../../src/store/server.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { startStore } from "../../store/cluster.js";

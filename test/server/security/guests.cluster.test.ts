@@ -13,7 +13,7 @@ import { SILENT } from "../../../src/raft/runtime/options.js";
 import { readLocalToken } from "../../../src/server/security/local-token.js";
 import { createLocalToken, NO_LOCAL_TOKEN } from "../../../src/server/services/access/access-tokens.js";
 import { OPERATOR_PATHS } from "../../../src/server/services/monitoring/operator-pages.js";
-import { expose, shop, startShop } from "../../client/database/shop.js";
+import { expose, shop, startShop } from "../../database/client/shop.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { errorOfCall, everyMethod } from "../../support/every-method.js";
 import { collect } from "../../support/iteration.js";

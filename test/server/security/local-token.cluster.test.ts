@@ -23,7 +23,7 @@ import type { AccessOptions } from "../../../src/server/security/access-options.
 import { openLocalToken, readLocalToken } from "../../../src/server/security/local-token.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { expose, shop, startShop, startShopNode } from "../../client/database/shop.js";
+import { expose, shop, startShop, startShopNode } from "../../database/client/shop.js";
 import { addressesFor, quickOptions, startCluster, startHost, startWords } from "../../support/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { expose, shop, startShop } from "../../client/database/shop.js";
+import { expose, shop, startShop } from "../../database/client/shop.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { addressesFor, startHost } from "../../support/nodes.js";

@@ -4,7 +4,7 @@ import { chmodSync, mkdirSync, readdirSync, rmSync, statSync, symlinkSync, write
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
-import { shop, startShop, startShopNode } from "../../client/database/shop.js";
+import { shop, startShop, startShopNode } from "../../database/client/shop.js";
 import { addressesFor, startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";

@@ -9,7 +9,6 @@ import { connect } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../../src/client/store/client.js";
 import {
   PlacementCenterService,
   RaftMetricsService,
@@ -19,6 +18,7 @@ import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { type ClientTls, TlsConfigInvalid } from "../../../src/rpc/dialing/tls.js";
 import { clientsAddressAt } from "../../../src/server/process/addresses.js";
 import { Certificates, requireLoopback, type TlsOptions } from "../../../src/server/security/tls.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { type Authority, createAuthority, type Identity } from "../../raft/transport/support/certificates.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";

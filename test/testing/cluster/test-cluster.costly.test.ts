@@ -6,7 +6,7 @@ import { setTimeout } from "node:timers/promises";
 import { deserialize, serialize } from "node:v8";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { defineMachine } from "../../../src/machine/index.js";
+import { defineMachine } from "../../../src/database/index.js";
 import { encodeMessage } from "../../../src/raft/core/index.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";

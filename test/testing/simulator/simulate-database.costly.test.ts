@@ -10,7 +10,7 @@ import {
   defineMachine,
   type Machine,
   table,
-} from "../../../src/machine/index.js";
+} from "../../../src/database/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { type SimulateOptions, SimulationFailure, simulate } from "../../../src/testing.js";
 

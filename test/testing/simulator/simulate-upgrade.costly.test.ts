@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { defineDurableMachine, defineMachine, type Machine, table } from "../../../src/machine/index.js";
+import { defineDurableMachine, defineMachine, type Machine, table } from "../../../src/database/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { simulate } from "../../../src/testing.js";
 import {
@@ -15,7 +15,7 @@ import {
   rescaled,
   transforming,
   withTables,
-} from "../../machine/command-machines/migration/releases.js";
+} from "../../database/command-machines/migration/releases.js";
 
 function upgrade(upgradeFrom: Machine, machine: Machine) {
   return simulate({

@@ -6,7 +6,7 @@ import { setImmediate } from "node:timers/promises";
 import { deserialize, serialize } from "node:v8";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
-import { defineDurableMachine, defineMachine, table } from "../../../src/machine/index.js";
+import { defineDurableMachine, defineMachine, table } from "../../../src/database/index.js";
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type {

@@ -10,12 +10,12 @@ import {
   openMachine,
   type Table,
   table,
-} from "../../../src/machine/index.js";
+} from "../../../src/database/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { stateMachineContract } from "../../../src/testing.js";
-import { standalone } from "../../machine/support.js";
+import { standalone } from "../../database/support.js";
 import { allowCommand, deleteCommand, setCommand } from "../../store/kv/support.js";
 
 const KEYS = ["a", "b", "a", "c", "d", "b", "e"];

@@ -26,7 +26,7 @@ import {
   inTables,
   rescaled,
   withTables,
-} from "../../machine/command-machines/migration/releases.js";
+} from "../../database/command-machines/migration/releases.js";
 import { releasedFolder } from "../../server/old-versions/released-folders.js";
 import { freePorts } from "../../support/ports.js";
 import { propertyRuns } from "../../support/property.js";

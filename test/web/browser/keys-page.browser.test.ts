@@ -1,6 +1,6 @@
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../../src/client/store/client.js";
+import { PlacementClient } from "../../../src/store/client/client.js";
 import { clientOf } from "../../support/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { type ConsoleCluster, startConsoles } from "./support/console-cluster.js";

@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { readLocalToken } from "../../../src/server/security/local-token.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
-import { expose, shop } from "../../client/database/shop.js";
+import { expose, shop } from "../../database/client/shop.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { clientOf } from "../../support/client.js";
 import { startCluster } from "../../support/nodes.js";

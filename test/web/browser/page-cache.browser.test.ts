@@ -3,8 +3,8 @@
 import { join } from "node:path";
 import { build } from "esbuild";
 import { expect, test } from "vitest";
-import { oneAddress } from "../../client/database/job-nodes.js";
-import { expose, MINE } from "../../client/database/jobs.js";
+import { oneAddress } from "../../database/client/job-nodes.js";
+import { expose, MINE } from "../../database/client/jobs.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
 import { hasFullBrowser, useBrowser } from "./support/browser.js";
 import { serveEmptyPage } from "./support/empty-page.js";

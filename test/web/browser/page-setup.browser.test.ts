@@ -6,7 +6,7 @@ import { build } from "esbuild";
 import type { Page } from "playwright-core";
 import { expect, test } from "vitest";
 import { file_service } from "../../../src/gen/service_pb.js";
-import { SECRET, startManualServer } from "../../client/database/manual-setup.js";
+import { SECRET, startManualServer } from "../../database/client/manual-setup.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { serveEmptyPage } from "./support/empty-page.js";
 

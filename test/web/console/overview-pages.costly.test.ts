@@ -11,7 +11,7 @@ import {
   RaftMetricsService,
   Role,
 } from "../../../src/gen/service_pb.js";
-import { DATABASE_VERSION } from "../../../src/machine/formats.js";
+import { DATABASE_VERSION } from "../../../src/protocol/machine-version.js";
 import { openConsole, openPage, outOfReach } from "./support/console-page.js";
 import { startStore } from "./support/console-store.js";
 import { all, fire, nameOf, setVisibility, textOf } from "./support/dom.js";

@@ -2,12 +2,12 @@
 
 import { createClient } from "@connectrpc/connect";
 import { parseEndpoints } from "../../../client/endpoints.js";
-import { PlacementClient } from "../../../client/store/client.js";
 import { RaftHostService } from "../../../gen/service_pb.js";
 import { deletedGroups } from "../../../protocol/host-reports.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { adviceOf, remedy } from "../../../raft/remedies/remedy.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
+import { PlacementClient } from "../../../store/client/client.js";
 import { delay } from "../../../util/delay.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { systemClock } from "../../../util/system-clock.js";

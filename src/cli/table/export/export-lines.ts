@@ -1,9 +1,9 @@
 // Turns the records of a table into the lines of an export.
 
-import type { StateRecord } from "../../../machine/records.js";
-import { tablePrefix } from "../../../machine/tables/table.js";
-import { decodeKey } from "../../../machine/tables/table-keys.js";
-import { toJsonText } from "../../../protocol/values/json-text.js";
+import { toJsonText } from "../../../database/protocol/values/json-text.js";
+import type { StateRecord } from "../../../database/records.js";
+import { tablePrefix } from "../../../database/tables/table.js";
+import { decodeKey } from "../../../database/tables/table-keys.js";
 import { printableText } from "../../printable.js";
 import { rowLine, rowValueText } from "../row-text.js";
 

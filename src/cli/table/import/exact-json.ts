@@ -1,6 +1,6 @@
 // Parses the JSON of one row, and finds what `JSON.parse` changes in silence: digits that a number cannot hold, and repeated fields.
 
-import { isObject } from "../../../protocol/values/object-kinds.js";
+import { isObject } from "../../../database/protocol/values/object-kinds.js";
 import { endOfString, parseJson } from "../../../util/json.js";
 import { messageOf } from "../../../util/thrown.js";
 import { BadInput, excerpt } from "./bad-input.js";

@@ -1,7 +1,7 @@
 // Reads a row in the format of `table export`, which users also write with SQL.
 
-import { fromJson } from "../../../protocol/values/json-text.js";
-import { isObject } from "../../../protocol/values/object-kinds.js";
+import { fromJson } from "../../../database/protocol/values/json-text.js";
+import { isObject } from "../../../database/protocol/values/object-kinds.js";
 import { endOfString } from "../../../util/json.js";
 import { BadInput } from "./bad-input.js";
 import { type Fields, namesOf } from "./exact-json.js";

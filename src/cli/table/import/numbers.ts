@@ -1,6 +1,6 @@
 // Decides whether a JavaScript number holds what a number in a file means.
 
-import { isRounded } from "../../../protocol/values/json-text.js";
+import { isRounded } from "../../../database/protocol/values/json-text.js";
 import { excerpt } from "./bad-input.js";
 
 const INTEGER = /^-?\d+$/;

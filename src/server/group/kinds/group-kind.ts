@@ -1,16 +1,16 @@
 // What differs between the kinds of group. The steps that open a group are the same for all, and ask the kind for these parts.
 
-import type { InspectedMachine } from "../../../machine/inspection/read-state.js";
-import type { TaskHealth } from "../../../machine/metrics/task-health.js";
 import type { GroupId } from "../../../raft/core/types.js";
 import type { LocalClient } from "../../../raft/routing/local-client.js";
 import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
+import type { TaskHealth } from "../../../raft/tasks/task-health.js";
 import type { Routes } from "../../../rpc/calls/routing.js";
 import type { Cancel } from "../../../util/clock.js";
 import type { RaftGroup } from "../../embedded-node.js";
-import type { MachineMonitor } from "../../monitoring/machine-monitor.js";
+import type { MachineMonitors } from "../../monitoring/machine-monitors.js";
 import type { HostProcess } from "../../process/host-process.js";
+import type { StateReader } from "../../services/admin-service.js";
 import type { MachineVersions } from "../../services/monitoring/metrics-service.js";
 
 export interface GroupKind<M extends StateMachine> {
@@ -35,7 +35,7 @@ export interface MachineTraits {
   /** Records the failures of the group's `whileLeader` tasks. */
   readonly leaderTasks: TaskHealth;
   /** Absent if operators cannot read the state. */
-  readonly inspected?: InspectedMachine;
+  readonly readState?: StateReader;
   /** Absent if the state machine has nothing to report. */
   readonly reports?: MachineReports;
 }
@@ -43,10 +43,10 @@ export interface MachineTraits {
 /** How a state machine appears in the status and the metrics of its process. */
 export interface MachineReports {
   /** Called before the node applies anything. */
-  addState(monitor: MachineMonitor): Cancel;
+  addState(monitors: MachineMonitors): Cancel;
   /** Called once the node runs. */
-  addNode(monitor: MachineMonitor, id: GroupId, node: RaftNode): Cancel;
-  versions(monitor: MachineMonitor, id: GroupId): MachineVersions;
+  addNode(monitors: MachineMonitors, id: GroupId, node: RaftNode): Cancel;
+  versions(monitors: MachineMonitors, id: GroupId): MachineVersions;
 }
 
 /** What a running group offers. Its routes are built on first use, because clients never call most groups. */

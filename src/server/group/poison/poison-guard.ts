@@ -4,7 +4,7 @@
 
 import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
 import { EntryStanding } from "../../../gen/service_pb.js";
-import { RuntimeLimitExceeded, WrongRelease } from "../../../machine/errors.js";
+import { RuntimeLimitExceeded, WrongRelease } from "../../../protocol/apply-errors.js";
 import { withJson } from "../../../raft/core/json-view.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import { type GroupId, type LogIndex, maxOf } from "../../../raft/core/types.js";

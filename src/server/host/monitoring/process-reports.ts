@@ -9,7 +9,7 @@ import {
   ProcessReportSchema,
   RaftHostService,
 } from "../../../gen/service_pb.js";
-import { NEWEST_FORMAT } from "../../../machine/formats.js";
+import { NEWEST_FORMAT } from "../../../protocol/machine-version.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { copyWarning, isDisplaced } from "../../../raft/runtime/status/own-address.js";
 import { NEWEST_LOG_FORMAT } from "../../../raft/storage/log/records/log-format.js";

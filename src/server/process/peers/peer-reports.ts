@@ -2,7 +2,7 @@
 // so the groups share the responses.
 
 import type { MetricsResponse } from "../../../gen/service_pb.js";
-import type { MemberReport } from "../../../machine/sending/replica-port.js";
+import type { MemberReport } from "../../../protocol/machine-version.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import type { PeerLiveness } from "../../../raft/runtime/ports/transport.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";

@@ -10,7 +10,7 @@ import {
   KvResultSchema,
   SessionProblem,
 } from "../../../gen/records/store_pb.js";
-import { REUSED_ID } from "../../../machine/ledger/bound-outcomes.js";
+import { REUSED_ID } from "../../../protocol/sessions.js";
 import { assertNever } from "../../../raft/core/errors.js";
 import type { Command } from "../../../raft/runtime/ports/state-machine.js";
 import type { Work } from "../../../util/work.js";

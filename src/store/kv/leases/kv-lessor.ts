@@ -4,7 +4,7 @@
 // checkpoint removes that doubt: it is a replicated upper bound on the remaining time, which every node counts down from the
 // moment when it applies it. The next renewal must first remove the checkpoint, through the log.
 
-import { LeaseClock } from "../../../machine/leases/lease-clock.js";
+import { LeaseClock } from "../../../protocol/lease-clock.js";
 import type { LogIndex, Term } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { requireLeader } from "../../../raft/routing/leader-router.js";

@@ -1,6 +1,6 @@
 // The deadlines of all leases during one term of this node as leader, and the commands that follow from them.
 
-import { GRACE_MS, TICK_MS } from "../../../machine/leases/lease-clock.js";
+import { GRACE_MS, TICK_MS } from "../../../protocol/lease-clock.js";
 import type { Term } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../../raft/runtime/outcomes.js";

@@ -15,7 +15,7 @@ import {
   type SessionLimits,
   Sessions,
   type WriteId as SessionWriteId,
-} from "../../../machine/ledger/sessions.js";
+} from "../../../protocol/sessions.js";
 import {
   CLIENT_ID_BYTES,
   MAX_KEPT_RESULT_BYTES,

@@ -3,8 +3,8 @@
 // must be correct.
 
 import { PlacementError } from "../../../../src/client/error.js";
-import { PlacementClient } from "../../../../src/client/store/client.js";
-import type { Lock } from "../../../../src/client/store/lock.js";
+import { PlacementClient } from "../../../../src/store/client/client.js";
+import type { Lock } from "../../../../src/store/client/lock.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { History } from "../clients.js";
 import type { LockClaims } from "../holders.js";

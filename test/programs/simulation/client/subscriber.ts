@@ -1,10 +1,10 @@
 // Keeps a copy of the store with one watch of the product's client, which must survive the failure of any node.
 
 import { PlacementError } from "../../../../src/client/error.js";
-import type { PlacementClient } from "../../../../src/client/store/client.js";
-import type { KeyedEntry } from "../../../../src/client/store/kv.js";
-import type { WatchedChange, WatchUpdate } from "../../../../src/client/store/watch.js";
 import { WatchEvent_Kind } from "../../../../src/gen/service_pb.js";
+import type { PlacementClient } from "../../../../src/store/client/client.js";
+import type { KeyedEntry } from "../../../../src/store/client/kv.js";
+import type { WatchedChange, WatchUpdate } from "../../../../src/store/client/watch.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { CallWorld } from "../calls.js";
 import { type DeliveredChanges, StoreCopy, type WatchResponse } from "../store-copy.js";

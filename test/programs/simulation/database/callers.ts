@@ -1,6 +1,6 @@
 // The clients of a simulated database. They send bursts of calls, so that handlers run on writes in flight.
 
-import { CommandFailed } from "../../../../src/machine/index.js";
+import { CommandFailed } from "../../../../src/database/index.js";
 import { CommandRejected } from "../../../../src/protocol/command-rejected.js";
 import { maxOf, type Term } from "../../../../src/raft/core/types.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";

@@ -7,9 +7,9 @@ import {
   defineDatabase,
   type Machine,
   table,
-} from "../../../../src/machine/index.js";
-import { Outcome, outcomeText } from "../../../../src/machine/ledger/entry-format.js";
-import { decodeWrites } from "../../../../src/machine/ledger/writes-entry.js";
+} from "../../../../src/database/index.js";
+import { Outcome, outcomeText } from "../../../../src/database/ledger/entry-format.js";
+import { decodeWrites } from "../../../../src/database/ledger/writes-entry.js";
 import type { LogIndex, NodeId, Term } from "../../../../src/raft/core/types.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { StateMachine } from "../../../../src/raft/runtime/ports/state-machine.js";

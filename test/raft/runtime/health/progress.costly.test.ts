@@ -1,8 +1,8 @@
 // Tests which replicas count as stuck, and what follows for their streams and readiness. Uses real nodes on simulated time.
 
 import { expect, test } from "vitest";
+import { VIEW_PROGRESS_MS } from "../../../../src/database/protocol/views/view-stream.js";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import { VIEW_PROGRESS_MS } from "../../../../src/protocol/views/view-stream.js";
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";
 import type { Cancel } from "../../../../src/util/clock.js";
 import { ELECTION_MS, Group, type Station, TICK_MS } from "../../../support/node-harness.js";

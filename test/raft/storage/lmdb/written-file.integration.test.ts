@@ -7,7 +7,7 @@ import { open } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { LmdbRecordStore } from "../../../../src/machine/state/lmdb-record-store.js";
+import { LmdbRecordStore } from "../../../../src/database/state/lmdb-record-store.js";
 import { DiskProbe } from "../../../../src/server/monitoring/disk-probe.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

@@ -15,7 +15,7 @@ import { groupDialer } from "../../../../src/protocol/group-dialer.js";
 import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type { Command } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";
-import type { RaftHost } from "../../../../src/server/host/raft-host.js";
+import type { RaftHost } from "../../../../src/start/raft-host.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { dialerOf } from "../../../support/client.js";
 import { addressesFor, startNode, type TestAddress } from "../../../support/nodes.js";

@@ -10,9 +10,9 @@ import { serialize } from "node:v8";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { operationMessage, type TxnStep } from "../../../../src/client/store/kv.js";
 import { TxnRequestSchema as EtcdTxnSchema, type RequestOpSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
+import { operationMessage, type TxnStep } from "../../../../src/store/client/kv.js";
 import {
   encodeAllowFormat,
   encodeEtcdTxn,

@@ -2,9 +2,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
-import type { KeySelection } from "../../../../src/client/store/key-space.js";
-import { WHOLE_STORE } from "../../../../src/client/store/key-space.js";
-import { operationMessage, type TxnStep } from "../../../../src/client/store/kv.js";
 import { TxnRequestSchema as EtcdTxnSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import {
@@ -12,6 +9,9 @@ import {
   KeyRangeSchema,
   TxnRequestSchema,
 } from "../../../../src/gen/service_pb.js";
+import type { KeySelection } from "../../../../src/store/client/key-space.js";
+import { WHOLE_STORE } from "../../../../src/store/client/key-space.js";
+import { operationMessage, type TxnStep } from "../../../../src/store/client/kv.js";
 import {
   decodeResult,
   encodeAllowFormat,

@@ -3,7 +3,6 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { operationMessage, type TxnStep } from "../../../../src/client/store/kv.js";
 import {
   Compare_CompareResult,
   TxnRequestSchema as EtcdTxnRequestSchema,
@@ -14,6 +13,7 @@ import {
 } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { Compare_Relation, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
+import { operationMessage, type TxnStep } from "../../../../src/store/client/kv.js";
 import {
   decodeResult,
   encodeAllowFormat,

@@ -4,7 +4,6 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { operationMessage, type TxnStep } from "../../../../src/client/store/kv.js";
 import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import {
   Compare_Relation,
@@ -17,6 +16,7 @@ import {
   WatchEventSchema,
   WatchResponseSchema,
 } from "../../../../src/gen/service_pb.js";
+import { operationMessage, type TxnStep } from "../../../../src/store/client/kv.js";
 import { decodeResult, encodeSet, encodeTxn } from "../../../../src/store/kv/commands/kv-command.js";
 import { txnProblem } from "../../../../src/store/kv/commands/kv-service-txn.js";
 import {

@@ -1,7 +1,7 @@
 // The script of a page that calls a database, bundled as its author would.
 
 import { connectDatabase } from "raft-node/client";
-import type { shop } from "../../../client/database/shop.js";
+import type { shop } from "../../../database/client/shop.js";
 
 function connectTo(endpoints: string[], deadlineMs = 60_000) {
   const db = connectDatabase<typeof shop>({ endpoints, clusterId: "shop", deadlineMs });

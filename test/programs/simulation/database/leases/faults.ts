@@ -1,15 +1,15 @@
 // The faults that matter to leases, and that the simulator for users lacks. Each repairs its damage.
 
-import { MessageType } from "../../../../../src/gen/eraftpb_pb.js";
-import { REQUEST_MARK } from "../../../../../src/machine/database/requests/proposals.js";
+import { REQUEST_MARK } from "../../../../../src/database/engine/requests/proposals.js";
 import {
   encodeCommand,
   Outcome,
   outcomeText,
   SESSION_ID_BYTES,
-} from "../../../../../src/machine/ledger/entry-format.js";
-import { LEASE_COMMAND } from "../../../../../src/protocol/leases/lease-id.js";
-import { encodeValue } from "../../../../../src/protocol/values/plain-data.js";
+} from "../../../../../src/database/ledger/entry-format.js";
+import { LEASE_COMMAND } from "../../../../../src/database/protocol/leases/lease-id.js";
+import { encodeValue } from "../../../../../src/database/protocol/values/plain-data.js";
+import { MessageType } from "../../../../../src/gen/eraftpb_pb.js";
 import { delay } from "../../../../../src/util/delay.js";
 import { ignoreOutage } from "../outages.js";
 import { type Holder, ignoreRefusal, MAX_TTL_MS } from "./holder.js";

@@ -1,6 +1,6 @@
 // The machine of a holder: its two clocks, and their faults. At least one of the clocks always keeps up with the simulated time.
 
-import type { HolderClock } from "../../../../../src/protocol/leases/lease-holder.js";
+import type { HolderClock } from "../../../../../src/protocol/lease-holder.js";
 import { ProcessClock } from "../../../../../src/testing/time/process-clock.js";
 import type { Random } from "../../../../../src/testing/time/random.js";
 import { Process } from "../../../../../src/testing/time/scheduler.js";

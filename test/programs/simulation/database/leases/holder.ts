@@ -1,9 +1,9 @@
 // A program that gets leases, holds them with the product's holder, and gives them up in every way.
 
-import { CommandFailed } from "../../../../../src/machine/index.js";
+import { CommandFailed } from "../../../../../src/database/index.js";
+import { leaseTable } from "../../../../../src/database/protocol/leases/lease-table.js";
+import type { HeldLease, LeaseTable } from "../../../../../src/database/protocol/leases/lease-types.js";
 import { CommandRejected } from "../../../../../src/protocol/command-rejected.js";
-import { leaseTable } from "../../../../../src/protocol/leases/lease-table.js";
-import type { HeldLease, LeaseTable } from "../../../../../src/protocol/leases/lease-types.js";
 import { delay } from "../../../../../src/util/delay.js";
 import { Violated } from "../history.js";
 import { ignoreOutage } from "../outages.js";

@@ -1,7 +1,7 @@
 // Compares what the holders believe with what is committed. A lease counts as ended when the first node applies its end.
 
 import { isDeepStrictEqual } from "node:util";
-import type { HeldLease } from "../../../../../src/protocol/leases/lease-types.js";
+import type { HeldLease } from "../../../../../src/database/protocol/leases/lease-types.js";
 import type { LogIndex } from "../../../../../src/raft/core/types.js";
 import { Violated } from "../history.js";
 import type { ObservedWorld } from "../observed-world.js";

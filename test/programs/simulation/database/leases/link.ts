@@ -1,9 +1,9 @@
 // The way from a holder to the nodes, in place of the remote client. A request may arrive long after its caller has given up.
 
+import type { LeaseId } from "../../../../../src/database/protocol/leases/lease-id.js";
+import type { LeaseSource } from "../../../../../src/database/protocol/leases/lease-source.js";
 import { CommandRejected } from "../../../../../src/protocol/command-rejected.js";
-import type { HolderClock } from "../../../../../src/protocol/leases/lease-holder.js";
-import type { LeaseId } from "../../../../../src/protocol/leases/lease-id.js";
-import type { LeaseSource } from "../../../../../src/protocol/leases/lease-source.js";
+import type { HolderClock } from "../../../../../src/protocol/lease-holder.js";
 import type { StateCallOptions } from "../../../../../src/raft/routing/local-client.js";
 import { RaftNodeError } from "../../../../../src/raft/runtime/errors.js";
 import type { TestReplica } from "../../../../../src/testing/cluster/test-replica.js";

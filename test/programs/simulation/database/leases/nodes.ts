@@ -1,7 +1,7 @@
 // The nodes of a test cluster, with what leases need beyond it: a process that can freeze, and requests that wait while it does.
 
 import assert from "node:assert";
-import type { Machine } from "../../../../../src/machine/index.js";
+import type { Machine } from "../../../../../src/database/index.js";
 import { RaftNodeError } from "../../../../../src/raft/runtime/errors.js";
 import { SILENT } from "../../../../../src/raft/runtime/options.js";
 import { intercept } from "../../../../../src/testing/cluster/intercept.js";

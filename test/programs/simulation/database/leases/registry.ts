@@ -7,7 +7,7 @@ import {
   type Machine,
   table,
   type WritableTables,
-} from "../../../../../src/machine/index.js";
+} from "../../../../../src/database/index.js";
 
 export const TABLE = "workers";
 

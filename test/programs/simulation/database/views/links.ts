@@ -1,9 +1,9 @@
 // What lies between the nodes and the copies: links that delay updates, and a client that moves from node to node.
 
-import { localSource } from "../../../../../src/machine/replica/local-views.js";
-import { ViewStreams } from "../../../../../src/machine/replica/view-streams.js";
-import type { ViewReader } from "../../../../../src/machine/views/view-reader.js";
-import type { ViewSource } from "../../../../../src/protocol/views/live-view.js";
+import type { ViewSource } from "../../../../../src/database/protocol/views/live-view.js";
+import { localSource } from "../../../../../src/database/replica/local-views.js";
+import { ViewStreams } from "../../../../../src/database/replica/view-streams.js";
+import type { ViewReader } from "../../../../../src/database/views/view-reader.js";
 import type { MachineDriver } from "../../../../../src/testing/cluster/machine-driver.js";
 import { portOf, type TestReplica } from "../../../../../src/testing/cluster/test-replica.js";
 import type { Random } from "../../../../../src/testing/time/random.js";

@@ -1,6 +1,6 @@
 // One open view and a slow loop over it. It records what both have seen, for the comparison with the model.
 
-import type { View } from "../../../../../src/protocol/views/view-types.js";
+import type { View } from "../../../../../src/database/protocol/views/view-types.js";
 import type { LogIndex } from "../../../../../src/raft/core/types.js";
 import { RaftNodeError } from "../../../../../src/raft/runtime/errors.js";
 import type { TestReplica } from "../../../../../src/testing/cluster/test-replica.js";

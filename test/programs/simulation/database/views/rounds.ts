@@ -1,7 +1,7 @@
 // Checks the lag of one stream. If each round begins at the applied index and sends a row at most once, a copy is never further
 // behind than two rounds, each of which is at most its selection.
 
-import type { StreamUpdate, TextRow } from "../../../../../src/protocol/views/view-stream.js";
+import type { StreamUpdate, TextRow } from "../../../../../src/database/protocol/views/view-stream.js";
 import type { LogIndex } from "../../../../../src/raft/core/types.js";
 
 export class Rounds {

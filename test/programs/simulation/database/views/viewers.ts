@@ -1,7 +1,7 @@
 // The readers of a simulated database. Each opens a view with a random selection, calls `sync` now and then, and closes it again.
 
-import { LiveView } from "../../../../../src/protocol/views/live-view.js";
-import type { View } from "../../../../../src/protocol/views/view-types.js";
+import { LiveView } from "../../../../../src/database/protocol/views/live-view.js";
+import type { View } from "../../../../../src/database/protocol/views/view-types.js";
 import { maxOf } from "../../../../../src/raft/core/types.js";
 import type { TestReplica } from "../../../../../src/testing/cluster/test-replica.js";
 import { delay } from "../../../../../src/util/delay.js";

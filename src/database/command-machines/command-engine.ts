@@ -1,0 +1,248 @@
+// The engine that replicates commands. Every replica runs each handler, so the log also says which version of the machine and which
+// format of the library apply to an entry.
+
+import { WrongRelease } from "../../protocol/apply-errors.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Command, CommandFormats } from "../../raft/runtime/ports/state-machine.js";
+import { Lane } from "../../util/lane.js";
+import { runInSlices, type Work } from "../../util/work.js";
+import { makesDatabase, notYetDatabase } from "../engine/requests/proposals.js";
+import type { Engine, EngineContext, EngineStatus } from "../engine-port.js";
+import { hasFeature, isDatabaseFormat, isSupportedFormat, machineVersionName } from "../formats.js";
+import {
+  type CommandEntry,
+  decodeEntry,
+  type MachineEntry,
+  type MigrationEntry,
+  NOT_A_COMMAND,
+  Outcome,
+  type SetupEntry,
+} from "../ledger/entry-format.js";
+import type { Machine } from "../machine.js";
+import type { Snapshot } from "../program/program-record.js";
+import { otherStorage, requireProgramFor } from "../program/required-program.js";
+import type { NodeLink } from "../sending/command-request.js";
+import { EngineBinding } from "../sending/engine-binding.js";
+import type { StateBackend } from "../state/backend.js";
+import { CommandSubmitter } from "./command-submitter.js";
+import { execute } from "./execute.js";
+import { Migrator } from "./migration/migrator.js";
+import { ReplayCheck } from "./replay-check.js";
+import { VersionedState } from "./versioned-state.js";
+
+export class CommandEngine implements Engine, EngineStatus {
+  readonly status: EngineStatus = this;
+  readonly migrator: Migrator;
+  readonly effects: ReplayCheck;
+  readonly commandFormats: CommandFormats | undefined;
+  #requestSnapshot: () => void = () => {};
+  readonly needsSnapshot = new Promise<void>((resolve) => {
+    this.#requestSnapshot = resolve;
+  });
+  #setupSlices = 0;
+  readonly #undeclaredNames = new Set<string>();
+
+  constructor(
+    readonly state: VersionedState,
+    private readonly context: EngineContext,
+  ) {
+    this.migrator = new Migrator(state, context);
+    this.effects = new ReplayCheck(state.backend.appliedIndex);
+    this.commandFormats = context.machine.version === 1 ? undefined : this.migrator;
+  }
+
+  static async open(context: EngineContext): Promise<CommandEngine> {
+    return new CommandEngine(await VersionedState.open(context), context);
+  }
+
+  get backend(): StateBackend<unknown> {
+    return this.state.backend;
+  }
+
+  get definition(): Machine {
+    return this.state.definition;
+  }
+
+  get applyProgress(): number {
+    return this.migrator.progress + this.#setupSlices;
+  }
+
+  get isMigrating(): boolean {
+    return this.migrator.isRunning;
+  }
+
+  get migrationFailure(): Error | undefined {
+    return this.migrator.failure;
+  }
+
+  get hadUndeclaredNames(): boolean {
+    return this.#undeclaredNames.size > 0;
+  }
+
+  connect(link: NodeLink): EngineBinding {
+    return new EngineBinding(link, new CommandSubmitter(this.context.machine, this));
+  }
+
+  checkProposal(entry: MachineEntry): void {
+    if (makesDatabase(entry)) throw notYetDatabase();
+    this.migrator.check(entry);
+    if (entry.kind === "migration") return;
+    if (entry.kind === "setup" && this.#isOfOtherStorage(entry.payload))
+      throw invalid("the caller's machine and the leader's keep their state in different kinds of storage");
+    if (entry.kind !== "command") {
+      if (
+        entry.kind === "setup"
+          ? isSupportedFormat(entry.format) && !isDatabaseFormat(entry.format)
+          : entry.version <= this.definition.version
+      )
+        return;
+      throw invalid("the entry enables a version or format that the leader does not support");
+    }
+    const since = this.context.machine.findCommand(entry.name)?.since;
+    if (since === undefined) {
+      throw invalid(
+        `the leader's program does not define the command ${entry.name}. To add a command during a rolling upgrade, give it a \`since\` version`,
+      );
+    }
+    if (since > this.backend.ledger.version) {
+      throw new RaftNodeError(
+        "proposalDropped",
+        `command ${entry.name} needs ${machineVersionName(since)}, which is not enabled yet`,
+      );
+    }
+  }
+
+  apply(logged: Command): Uint8Array | Promise<Uint8Array> {
+    const entry = decodeEntry(logged.data);
+    switch (entry?.kind) {
+      case "command":
+        return this.#applyCommand(entry, logged);
+      case "enableVersion":
+        return this.#enable(entry.version);
+      case "setup":
+        return this.#setUpInSlices(entry, logged.index);
+      case "migration":
+        return this.#migrate(entry, logged.index);
+      default:
+        return Buffer.from(NOT_A_COMMAND);
+    }
+  }
+
+  async restore(appliedIndex: LogIndex, { ledger, batches }: Snapshot): Promise<void> {
+    await this.state.replace(this.context.machine.at(ledger.version), appliedIndex, batches);
+    this.effects.restored(appliedIndex);
+  }
+
+  /** Warns once about each table or field that the state has, but the definition does not declare. */
+  loaded(): void {
+    this.backend.saveGuard = this.backend.ledger.isDatabase ? undefined : this.effects;
+    // Any release of a database may leave a table out.
+    if (this.backend.ledger.isDatabase) return;
+    const names = this.backend.undeclaredNames?.().filter((name) => !this.#undeclaredNames.has(name)) ?? [];
+    if (names.length === 0) return;
+    for (const name of names) this.#undeclaredNames.add(name);
+    this.context.logger.warn(
+      { names, needsAction: true },
+      `the state has data under ${names.map((name) => JSON.stringify(name)).join(", ")}, which this program does not declare. ` +
+        "It is kept until the next migration. If this release was meant to convert it, roll back, and give the release `previous` and `migrate`",
+    );
+  }
+
+  async close(): Promise<void> {
+    await this.migrator.close().finally(() => this.state.close());
+  }
+
+  #applyCommand(entry: CommandEntry, logged: Command): Uint8Array {
+    const { index, data } = logged;
+    const { backend, context } = this;
+    const { ledger } = backend;
+    const namesParser = hasFeature(ledger.format, "parsedBy");
+    // Earlier versions of the library do not recognise such an entry.
+    if (entry.parsedBy !== undefined && !namesParser) return Buffer.from(NOT_A_COMMAND);
+    if (backend.initial?.isUnsaved() === true) this.#requestSnapshot();
+    const command = this.definition.commands.get(entry.name);
+    // Skipping the entry would leave this node with a different state from the nodes that know the command.
+    if (command === undefined && context.machine.findCommand(entry.name) === undefined) {
+      throw new WrongRelease(
+        `the log contains the command ${entry.name} at index ${index}, which this program does not define. ` +
+          "Start this node with a program that does. To add a command during a rolling upgrade, give it a `since` version",
+      );
+    }
+    const { migratedTo = 1 } = ledger;
+    if (namesParser && (entry.parsedBy ?? 1) !== migratedTo)
+      return Buffer.from(ledger.recall(entry, index) ?? Outcome.outdated + migratedTo);
+    let isChange = false;
+    const checksumBefore = backend.changeChecksum;
+    const text = ledger.once(entry, index, () => {
+      if (command === undefined)
+        return `${Outcome.invalid}version ${ledger.version} of the machine has no command ${entry.name}`;
+      const run = (): string => execute(backend, command, entry.payload, index, context.logger);
+      const first = context.metrics?.measure(command.name, run) ?? run();
+      isChange = first[0] === Outcome.applied;
+      return first;
+    });
+    this.effects.applied(logged, isChange ? (backend.changeChecksum - checksumBefore) | 0 : 0);
+    const outcome = Buffer.from(text);
+    if (isChange) backend.history.append({ index, now: ledger.nowMs, data, outcome });
+    return outcome;
+  }
+
+  #enable(named: number): Uint8Array {
+    const { ledger } = this.backend;
+    const version = Math.max(ledger.version, named);
+    this.#requireProgram(ledger.format, version);
+    ledger.version = version;
+    return Buffer.from(Outcome.applied);
+  }
+
+  async #migrate(entry: MigrationEntry, index: LogIndex): Promise<Uint8Array> {
+    // The earlier commands of the batch may be flushed while the migration runs.
+    this.backend.advance(index - 1n);
+    await this.migrator.apply(entry, index);
+    this.effects.willSave(index);
+    this.loaded();
+    return Buffer.from(Outcome.applied);
+  }
+
+  /** The entry that ends format 1 copies a state in memory. */
+  #setUpInSlices(entry: SetupEntry, index: LogIndex): Uint8Array | Promise<Uint8Array> {
+    const lane = Lane.of(this.context.clock, "background");
+    const pause = (): Promise<void> => {
+      this.#setupSlices += 1;
+      return lane.next();
+    };
+    const outcome = runInSlices(this.#setUp(entry), { lane, pause });
+    if (!(outcome instanceof Promise)) return outcome;
+    this.backend.advance(index - 1n);
+    return outcome.then((bytes) => {
+      this.backend.advance(index);
+      return bytes;
+    });
+  }
+
+  *#setUp({ format, payload }: SetupEntry): Work<Uint8Array> {
+    const { ledger, initial } = this.backend;
+    this.#requireProgram(format, ledger.version);
+    if (this.#isOfOtherStorage(payload))
+      throw otherStorage(ledger.version, initial === undefined ? "memory" : "tables");
+    // A node that did not know of the newer format yet has nothing to add.
+    if (format < ledger.format) return Buffer.from(Outcome.applied);
+    const record = initial?.prepare(payload.toString(), format);
+    if (initial !== undefined && record === undefined) return Buffer.from(NOT_A_COMMAND);
+    yield* record ?? [];
+    ledger.format = format;
+    this.loaded();
+    return Buffer.from(Outcome.applied);
+  }
+
+  #requireProgram(format: number, version: number): void {
+    requireProgramFor(this.context.machine, { format, version, migratedTo: this.backend.ledger.migratedTo });
+  }
+
+  /** Only a machine in memory describes an initial state. Later setup entries may come from before a migration. */
+  #isOfOtherStorage(setup: Buffer): boolean {
+    const { ledger, initial } = this.backend;
+    return ledger.isBlank && (setup.length === 0) !== (initial === undefined);
+  }
+}

@@ -1,0 +1,195 @@
+// Produces the updates of one load, and those that follow it. Changes are sent in rounds, each of which leads to the index that was
+// applied when it began. Between rounds, a load reads slices of the live rows, and leaves out those that the next round will bring.
+// It therefore needs no snapshot and no history, and does not chase rows that keep moving ahead of it.
+
+import type { LogIndex } from "../../raft/core/types.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import type { CatalogReader, StoredIndex } from "../engine/catalog.js";
+import { requireBoundTypes } from "../engine/cursors.js";
+import { indexOrderOf, keyOrderOf } from "../engine/database-table.js";
+import { describeGapIn } from "../engine/indexes/index-gaps.js";
+import { positionOfRecord, rowsInIndex } from "../engine/indexes/index-records.js";
+import { finishedIndex } from "../engine/indexes/unfinished-index.js";
+import type { StreamUpdate } from "../protocol/views/view-stream.js";
+import type { DurableBackend } from "../state/durable-backend.js";
+import { type Batch, RangeCursor } from "./range-cursor.js";
+import type { SelectedRange, Selection } from "./selection.js";
+import { StoredRow } from "./stored-row.js";
+import { MAX_BACKLOG_BYTES, READ_AHEAD_RECORDS, UPDATE_BYTES } from "./view-limits.js";
+import type { WatchedRange, WriteRouter } from "./write-router.js";
+
+export interface ViewedState {
+  readonly catalog: CatalogReader;
+  readonly backend: Pick<DurableBackend, "access" | "appliedIndex" | "requireIntact">;
+}
+
+/** Each row of a round may have moved into the unread part of a load, so the load must send more than the round to gain on it. */
+const LOAD_BYTES_PER_CHANGED_BYTE = 2;
+/** It bounds the work of a slice that leaves out most of its rows. */
+const MAX_SLICE_READ_BYTES = 4 * UPDATE_BYTES;
+
+export class SelectionCursor {
+  /** The cursor of each table. They begin with the first slice, because a load that has read nothing needs no changes. */
+  #cursors: readonly RangeCursor[] | undefined;
+  /** The parts of the selection that the load has yet to read. */
+  readonly #unloaded: SelectedRange[];
+  /** How much the load may send before the next round. */
+  #loadCredit = 0;
+  #isSliceDue = true;
+  /** Undefined between rounds. */
+  #roundIndex: LogIndex | undefined;
+  #isFirst = true;
+  /** The value of `#gapWrites` at the last check. */
+  #checkedGapWrites: number | undefined;
+
+  constructor(
+    private readonly state: ViewedState & { readonly router: Pick<WriteRouter, "routedBytes"> },
+    private readonly selection: Selection,
+    private readonly ranges: readonly WatchedRange[],
+  ) {
+    this.#unloaded = [...selection];
+  }
+
+  get isLoading(): boolean {
+    return this.#cursors === undefined || this.#unloaded.length > 0;
+  }
+
+  get isInRound(): boolean {
+    return this.#roundIndex !== undefined;
+  }
+
+  get hasUpdate(): boolean {
+    return this.isLoading || this.isInRound || this.#hasChanges || this.#gapWrites !== this.#checkedGapWrites;
+  }
+
+  /** The offset of the oldest change that the cursor still needs, or infinity. */
+  get oldestOffset(): number {
+    let offset = Number.POSITIVE_INFINITY;
+    for (const cursor of this.#cursors ?? []) offset = Math.min(offset, cursor.peek()?.offset ?? offset);
+    return offset;
+  }
+
+  /** @throws NotYetReadable if an index is no longer complete, an error of `requireComplete`, or that of the storage */
+  next(): StreamUpdate<StoredRow> {
+    // A failure may have interrupted a command, of which the ranges then have only some rows.
+    this.state.backend.requireIntact();
+    if (this.#gapWrites !== this.#checkedGapWrites) requireComplete(this.state, this.selection);
+    this.#checkedGapWrites = this.#gapWrites;
+    this.#cursors ??= this.ranges.map(
+      (range, at) => new RangeCursor(range, this.selection[at]?.sendsAllDeletions === true),
+    );
+    return this.#isTurnOfLoad ? this.#nextSlice(this.#cursors) : this.#nextChanges(this.#cursors);
+  }
+
+  /** Returns an update that costs nothing, and only shows that the stream is alive. */
+  empty(): StreamUpdate<StoredRow> {
+    return this.#update([], this.#roundIndex ?? this.state.backend.appliedIndex, false);
+  }
+
+  get #gapWrites(): number {
+    return this.ranges.reduce((sum, { gapWrites }) => sum + gapWrites, 0);
+  }
+
+  get #hasChanges(): boolean {
+    return Number.isFinite(this.oldestOffset);
+  }
+
+  get #isTurnOfLoad(): boolean {
+    if (!this.isLoading || this.isInRound) return false;
+    if (this.#isSliceDue || !this.#hasChanges) return true;
+    // A load that let its changes reach the limit would have to begin again.
+    return this.#loadCredit > 0 && this.state.router.routedBytes - this.oldestOffset < MAX_BACKLOG_BYTES / 2;
+  }
+
+  #update(rows: readonly StoredRow[], index: LogIndex, isComplete: boolean): StreamUpdate<StoredRow> {
+    const reset = this.#isFirst;
+    this.#isFirst = false;
+    return { reset, tables: reset ? this.selection.map(({ table }) => table) : [], rows, index, isComplete };
+  }
+
+  #nextChanges(cursors: readonly RangeCursor[]): StreamUpdate<StoredRow> {
+    if (this.#roundIndex === undefined) {
+      for (const cursor of cursors) cursor.beginRound();
+      this.#roundIndex = this.state.backend.appliedIndex;
+      this.#loadCredit = 0;
+      this.#isSliceDue = true;
+    }
+    const index = this.#roundIndex;
+    const batch: Batch = { rows: [], bytes: 0 };
+    const isRoundOver = cursors.every((cursor) => cursor.read(batch));
+    if (isRoundOver) this.#roundIndex = undefined;
+    this.#loadCredit += LOAD_BYTES_PER_CHANGED_BYTE * batch.bytes;
+    return this.#update(batch.rows, index, isRoundOver && !this.isLoading);
+  }
+
+  #nextSlice(cursors: readonly RangeCursor[]): StreamUpdate<StoredRow> {
+    const { rows, bytes } = this.#readSlice(cursors);
+    this.#loadCredit -= bytes;
+    this.#isSliceDue = false;
+    return this.#update(rows, this.state.backend.appliedIndex, !this.hasUpdate);
+  }
+
+  #readSlice(cursors: readonly RangeCursor[]): Batch {
+    const { access } = this.state.backend;
+    const batch: Batch = { rows: [], bytes: 0 };
+    let readBytes = 0;
+    for (let range = this.#unloaded.shift(); range !== undefined; range = this.#unloaded.shift()) {
+      const cursor = cursors.at(-1 - this.#unloaded.length);
+      const index = readyIndex(this.state, range);
+      const records =
+        index === undefined
+          ? access.range(range)
+          : rowsInIndex(access, index, range, undefined, READ_AHEAD_RECORDS);
+      for (const record of records) {
+        const row = new StoredRow(range.table, ...record);
+        readBytes += row.bytes;
+        if (!cursor?.isInNextRound(row.recordKey)) {
+          batch.rows.push(row);
+          batch.bytes += row.bytes;
+        }
+        if (batch.bytes < UPDATE_BYTES && readBytes < MAX_SLICE_READ_BYTES) continue;
+        const position = index === undefined ? row.recordKey : positionOfRecord(index, record);
+        if (position === undefined)
+          throw new Error(`an index of table ${range.table} has a row without its fields`);
+        this.#unloaded.unshift({ ...range, start: `${position}\0` });
+        return batch;
+      }
+    }
+    return batch;
+  }
+}
+
+/** Returns undefined for a range of the table itself. @throws NotYetReadable */
+function readyIndex(
+  { catalog }: ViewedState,
+  { index, needsGaps = false }: SelectedRange,
+): StoredIndex | undefined {
+  return index && finishedIndex(catalog.read(), index, index.name, needsGaps);
+}
+
+/** @throws NotYetReadable, or RaftNodeError `invalidArgument` if a range would miss a row that its index cannot hold */
+export function requireComplete(state: ViewedState, selection: Selection): void {
+  for (const range of selection) {
+    const index = readyIndex(state, range);
+    if (index === undefined || range.index?.isGapless !== true) continue;
+    const gap = describeGapIn(state.backend.access, index, range.index.name, range);
+    if (gap !== undefined) throw invalid(gap);
+  }
+}
+
+/** @throws NotYetReadable, or RaftNodeError `invalidArgument` if a bound is a string that has lost its type */
+export function requireTypedBounds(state: ViewedState, selection: Selection): void {
+  const { access } = state.backend;
+  for (const range of selection) {
+    if (range.given === undefined) continue;
+    const index = readyIndex(state, range);
+    const order = index === undefined ? keyOrderOf(range.table, access) : indexOrderOf(index, access);
+    try {
+      requireBoundTypes(range.given, order);
+    } catch (error) {
+      throw error instanceof TypeError
+        ? invalid(`in a view of table ${range.table}, ${error.message}`)
+        : error;
+    }
+  }
+}
