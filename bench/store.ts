@@ -15,7 +15,7 @@ import {
   RangeRequest_SortTarget,
   Watch,
 } from "../src/gen/etcd/rpc_pb.js";
-import { KvService } from "../src/gen/service_pb.js";
+import { KvService } from "../src/gen/raftnode/kv_pb.js";
 import { messageOf } from "../src/util/thrown.js";
 import { BenchProcess } from "./bench-process.js";
 import type { Benchmark, Report } from "./report.js";

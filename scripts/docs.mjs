@@ -46,18 +46,12 @@ function load(path) {
 
 /** Returns the user-facing names that the docs must explain. */
 async function namesToExplain() {
-  const [services, errors, faults] = await Promise.all([
-    load("gen/service_pb.js"),
+  const [errors, faults, ...files] = await Promise.all([
     load("protocol/connect-errors.js"),
     load("raft/storage/storage-fault.js"),
+    ...["kv", "client", "admin", "metrics", "access"].map((name) => load(`gen/raftnode/${name}_pb.js`)),
   ]);
-  const called = [
-    services.KvService,
-    services.RaftClientService,
-    services.RaftAdminService,
-    services.RaftMetricsService,
-    services.AccessService,
-  ];
+  const called = files.flatMap(Object.values).filter(({ kind }) => kind === "service");
   return [
     ...called.flatMap(({ name, methods }) => methods.map((method) => `${name}/${method.name}`)),
     ...Object.keys(errors.ERROR_TABLE),

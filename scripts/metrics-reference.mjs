@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { parseSync, Visitor } from "oxc-parser";
 
 /** src/store/etcd is left out: its metrics are etcd's, and the page lists them separately. */
-const FOLDERS = ["src/server", "src/store/kv"];
+const FOLDERS = ["src/server", "src/database/server", "src/store/kv"];
 const WRITES_METRIC = /\btext\.(counter|gauge|histogram|raw)\b/;
 /** A metric is listed in the last section that matches its name. */
 const SECTIONS = [

@@ -25,7 +25,7 @@ export type {
   ViewStore,
   ViewTable,
 } from "./database/protocol/views/view-types.js";
-export { ErrorDetail_Outcome } from "./gen/service_pb.js";
+export { ErrorDetail_Outcome } from "./gen/raftnode/common_pb.js";
 export { ChangesCompacted, CommandFailed } from "./protocol/command-errors.js";
 export { CommandRejected } from "./protocol/command-rejected.js";
 export { errorDetail } from "./protocol/connect-errors.js";

@@ -25,12 +25,9 @@ export type {
   ViewStore,
   ViewTable,
 } from "./database/protocol/views/view-types.js";
-export {
-  ErrorDetail_Outcome,
-  type MetricsResponse,
-  type SnapshotInfo,
-  SnapshotInfoSchema,
-} from "./gen/service_pb.js";
+export { type SnapshotInfo, SnapshotInfoSchema } from "./gen/raftnode/admin_pb.js";
+export { ErrorDetail_Outcome } from "./gen/raftnode/common_pb.js";
+export type { MetricsResponse } from "./gen/raftnode/metrics_pb.js";
 export { ChangesCompacted, CommandFailed } from "./protocol/command-errors.js";
 export { CommandRejected } from "./protocol/command-rejected.js";
 export { errorDetail } from "./protocol/connect-errors.js";

@@ -9,8 +9,8 @@ import uuid
 from pathlib import Path
 
 import grpc
-import service_pb2 as pb
-from service_pb2_grpc import DatabaseServiceStub
+from raftnode import database_pb2 as pb
+from raftnode.database_pb2_grpc import DatabaseServiceStub
 
 NAME = os.environ["WORKER"]
 KEY = json.dumps(NAME)

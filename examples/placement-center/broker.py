@@ -18,8 +18,8 @@ from typing import TypeVar
 from urllib.parse import quote
 
 import grpc
-import service_pb2 as pb
-from service_pb2_grpc import DatabaseServiceStub
+from raftnode import database_pb2 as pb
+from raftnode.database_pb2_grpc import DatabaseServiceStub
 
 ID = int(os.getenv("ID", "1"))
 ENDPOINTS = os.getenv("ENDPOINTS", "127.0.0.1:7001").replace(",", " ").split()

@@ -148,7 +148,7 @@ function introductionOf(page, exported) {
   const remark = others.map((other) => ` // or from "${other}"`).join("");
   const statement = `\`\`\`ts\n${keyword} { ${page.name} } from "${specifier}";${remark}\n\`\`\``;
   const guide =
-    "[Services](/docs/reference/services.md) explains its methods, and [service.proto](../../proto/service.proto) their messages.";
+    "[Services](/docs/reference/services.md) explains its methods, and names the file with their messages.";
   const ownLoop =
     " [Drive it yourself](/docs/library/ready-loop.md) shows how to serve and call `SendRaftMessage`.";
   if (!isService(page)) return statement;

@@ -3,12 +3,11 @@
 
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import {
-  type CompareStatesResponse,
   type InspectedRecord,
   type InspectStateResponse,
   RaftAdminService,
-  RaftMetricsService,
-} from "../gen/service_pb.js";
+} from "../gen/raftnode/admin_pb.js";
+import { type CompareStatesResponse, RaftMetricsService } from "../gen/raftnode/metrics_pb.js";
 import type { LogIndex, NodeId } from "../raft/core/types.js";
 import type { StateComparison } from "../raft/runtime/comparison/verdict.js";
 

@@ -1,6 +1,6 @@
 // Finds the leader of a group in the metrics of its nodes, for the command and the console.
 
-import { type MetricsResponse, Role } from "../gen/service_pb.js";
+import { type MetricsResponse, Role } from "../gen/raftnode/metrics_pb.js";
 import type { GroupMembers } from "./replace-member.js";
 
 const POLL_INTERVAL_MS = 250;

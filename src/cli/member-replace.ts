@@ -10,7 +10,7 @@ import {
   replaceMember as replace,
 } from "../admin/replace-member.js";
 import { PlacementError } from "../client/error.js";
-import type { MetricsResponse } from "../gen/service_pb.js";
+import type { MetricsResponse } from "../gen/raftnode/metrics_pb.js";
 import { adviceOf, remedy } from "../raft/remedies/remedy.js";
 import type { ClusterMembers, PlacementClient } from "../store/client/client.js";
 import { partlyDone } from "./client-session.js";

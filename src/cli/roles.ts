@@ -1,6 +1,6 @@
 // The names of Raft roles in text and JSON output.
 
-import { Role } from "../gen/service_pb.js";
+import { Role } from "../gen/raftnode/metrics_pb.js";
 
 export function roleName(role: Role): string {
   switch (role) {

@@ -1,6 +1,6 @@
 // Generates ids for a client's writes, so that the store or a database applies each write once, however often it is sent.
 
-import type { WriteId } from "../gen/service_pb.js";
+import type { WriteId } from "../gen/raftnode/common_pb.js";
 import { WriteSequence } from "../protocol/write-sequence.js";
 
 const CLIENT_ID_BYTES = 16;

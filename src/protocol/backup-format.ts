@@ -2,7 +2,7 @@
 // checksum. This file also runs in the browser.
 
 import { toBinary } from "@bufbuild/protobuf";
-import { type SnapshotInfo, SnapshotInfoSchema } from "../gen/service_pb.js";
+import { type SnapshotInfo, SnapshotInfoSchema } from "../gen/raftnode/admin_pb.js";
 import { crc32ByTable } from "../util/crc32.js";
 
 const BACKUP_MAGIC: Uint8Array = new TextEncoder().encode("RAFTBAK1");

@@ -1,5 +1,5 @@
 // What nodes report about their databases. Tasks are merged across groups and nodes, so a report is no larger for thousands of
-// groups than for one. `DatabaseReport` in service.proto describes the fields.
+// groups than for one. `DatabaseReport` in metrics.proto describes the fields.
 
 /** The most urgent state comes first. */
 export const TASK_STATES = [

@@ -1,6 +1,6 @@
 // Reads what nodes with many groups report. Nodes, the command and the console share these functions.
 
-import type { GroupDeletion, ProcessReport } from "../gen/service_pb.js";
+import type { GroupDeletion, ProcessReport } from "../gen/raftnode/host_pb.js";
 import type { GroupId } from "../raft/core/types.js";
 
 /** Returns the groups that are deleted in the whole cluster. */

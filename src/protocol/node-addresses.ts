@@ -1,6 +1,6 @@
 // Shows people the addresses of nodes that have random ids. It works on finished text, so no message needs to know them.
 
-import type { MetricsResponse } from "../gen/service_pb.js";
+import type { MetricsResponse } from "../gen/raftnode/metrics_pb.js";
 
 /** The addresses of nodes, by id. */
 export type NodeAddresses = ReadonlyMap<bigint, string>;

@@ -1,7 +1,7 @@
 // Carries the rejection of a typed command to a client, as a Connect error with the detail `raftnode.v1.CommandRejection`.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { CommandRejectionSchema } from "../gen/service_pb.js";
+import { CommandRejectionSchema } from "../gen/raftnode/common_pb.js";
 import { toJson } from "../raft/core/json-view.js";
 import { parseJson } from "../util/json.js";
 import { CommandRejected } from "./command-rejected.js";

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { callEachEndpoint, type EndpointQuery } from "../../src/cli/each-endpoint.js";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { PlacementError } from "../../src/client/error.js";
-import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { recordProgress } from "./streams.js";

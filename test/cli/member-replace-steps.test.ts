@@ -7,7 +7,7 @@ import { toCommandError } from "../../src/cli/client-session.js";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { type MembershipClient, replaceMember } from "../../src/cli/member-replace.js";
 import { PlacementError } from "../../src/client/error.js";
-import { type MetricsResponse, MetricsResponseSchema, Role } from "../../src/gen/service_pb.js";
+import { type MetricsResponse, MetricsResponseSchema, Role } from "../../src/gen/raftnode/metrics_pb.js";
 import type { ClusterMember, ClusterMembers, RequestOptions } from "../../src/store/client/client.js";
 import { simulateTime } from "./surroundings.js";
 

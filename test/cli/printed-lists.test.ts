@@ -6,13 +6,9 @@ import { expect, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { OutputClosed } from "../../src/cli/output.js";
 import { runProgram } from "../../src/cli/program.js";
-import {
-  type MetricsResponseSchema,
-  RaftAdminService,
-  RaftMetricsService,
-  Role,
-  WatchEvent_Kind,
-} from "../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../src/gen/raftnode/admin_pb.js";
+import { WatchEvent_Kind } from "../../src/gen/raftnode/kv_pb.js";
+import { type MetricsResponseSchema, RaftMetricsService, Role } from "../../src/gen/raftnode/metrics_pb.js";
 import { inTime } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { simulateTimeInEachTest } from "./surroundings.js";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
-import { WatchEvent_Kind } from "../../src/gen/service_pb.js";
+import { WatchEvent_Kind } from "../../src/gen/raftnode/kv_pb.js";
 import { simulateTimeInEachTest } from "./surroundings.js";
 
 simulateTimeInEachTest();

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "../../src/cli/exit-status.js";
 import { type Output, OutputClosed } from "../../src/cli/output.js";
 import { runProgram } from "../../src/cli/program.js";
-import { KvService } from "../../src/gen/service_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
 import { packageVersion } from "../../src/server/package-files.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";

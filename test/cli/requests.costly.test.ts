@@ -12,13 +12,9 @@ import { allCommands, commandTree } from "../../src/cli/completion/command-tree.
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { STOP_SIGNALS } from "../../src/cli/processes/stop-signals.js";
 import { createProgram } from "../../src/cli/program.js";
-import {
-  KvService,
-  RaftAdminService,
-  RaftMetricsService,
-  Role,
-  WatchEvent_Kind,
-} from "../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../src/gen/raftnode/admin_pb.js";
+import { KvService, WatchEvent_Kind } from "../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService, Role } from "../../src/gen/raftnode/metrics_pb.js";
 import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";

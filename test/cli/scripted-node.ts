@@ -2,7 +2,9 @@
 
 import { createRouterTransport, type ServiceImpl, type Transport } from "@connectrpc/connect";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
-import { KvService, RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../src/gen/raftnode/admin_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { inTime } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";

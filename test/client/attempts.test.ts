@@ -10,7 +10,9 @@ import {
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { FailoverTransport } from "../../src/client/cluster/failover-transport.js";
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
-import { DatabaseService, ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../src/gen/raftnode/common_pb.js";
+import { DatabaseService } from "../../src/gen/raftnode/database_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
 import {
   ERROR_TABLE,
   errorDetail,

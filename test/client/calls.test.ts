@@ -2,12 +2,10 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import {
-  KvService,
-  RaftAdminService,
-  RaftMetricsService,
-  ReadConsistency,
-} from "../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../src/gen/raftnode/admin_pb.js";
+import { ReadConsistency } from "../../src/gen/raftnode/common_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { PlacementClient, type ReadOptions } from "../../src/store/client/client.js";

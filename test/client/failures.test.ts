@@ -3,7 +3,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test, vi } from "vitest";
 import { failureOf, PlacementError } from "../../src/client/error.js";
-import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../src/gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../src/gen/raftnode/common_pb.js";
 import { ERROR_TABLE } from "../../src/protocol/connect-errors.js";
 import { type ErrorReason, isKnownReason } from "../../src/raft/runtime/outcomes.js";
 import { DeadlineBeforeSending, TransportError } from "../../src/rpc/transport-errors.js";

@@ -6,7 +6,7 @@ import { type ConnectRouter, createClient, createContextValues } from "@connectr
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { clientDialer } from "../../src/client/client-dialer.js";
-import { KvService } from "../../src/gen/service_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
 import { REPORTS_PROGRESS } from "../../src/rpc/dialing/peer-dialer.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import type { Clock } from "../../src/util/clock.js";

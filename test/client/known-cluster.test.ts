@@ -4,7 +4,7 @@ import { create, toJson } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { clusterTransport } from "../../src/client/cluster/node-transport.js";
 import { type KnownCluster, type Verdict, verdictOn } from "../../src/client/known-cluster.js";
-import { NodeIdentitySchema } from "../../src/gen/service_pb.js";
+import { NodeIdentitySchema } from "../../src/gen/raftnode/metrics_pb.js";
 import { EXPECTED_CLUSTER_HEADER } from "../../src/rpc/wire/headers.js";
 import { PlacementClient } from "../../src/store/client/client.js";
 import { endOf, failsWith, scriptedClient } from "./scripted-nodes.js";

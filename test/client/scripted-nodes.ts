@@ -12,7 +12,7 @@ import {
 } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { onTestFinished, vi } from "vitest";
-import { ErrorDetailSchema } from "../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../src/gen/raftnode/common_pb.js";
 import { ERROR_TABLE } from "../../src/protocol/connect-errors.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
 import { PlacementClient, type PlacementClientOptions } from "../../src/store/client/client.js";

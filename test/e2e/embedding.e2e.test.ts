@@ -5,7 +5,7 @@ import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { connectDatabase } from "../../src/client.js";
-import { RaftClientService } from "../../src/gen/service_pb.js";
+import { RaftClientService } from "../../src/gen/raftnode/client_pb.js";
 import { freePorts } from "../support/ports.js";
 import { startProcess } from "../support/processes.js";
 import { PROJECT_ROOT } from "../support/source-files.js";

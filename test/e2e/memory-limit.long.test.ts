@@ -25,7 +25,8 @@ import {
   type WatchCreateRequestSchema,
   WatchRequestSchema,
 } from "../../src/gen/etcd/rpc_pb.js";
-import { KvService, RaftAdminService } from "../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../src/gen/raftnode/admin_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
 import { framed } from "../../src/rpc/wire/message-frames.js";
 import type { PlacementClient } from "../../src/store/client/client.js";
 import { clientOf } from "../support/client.js";

@@ -10,7 +10,7 @@ import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { machine } from "../../examples/database/registry.js";
 import { clusterTransport, connectDatabase } from "../../src/client.js";
-import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { type Authority, createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { freePorts } from "../support/ports.js";

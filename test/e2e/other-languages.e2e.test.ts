@@ -9,7 +9,8 @@ import { promisify } from "node:util";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { clusterTransport } from "../../src/client.js";
-import { DatabaseService, RaftMetricsService } from "../../src/gen/service_pb.js";
+import { DatabaseService } from "../../src/gen/raftnode/database_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
@@ -21,6 +22,7 @@ import { runOk } from "./support.js";
 const { EXAMPLE_PYTHON = "", EXAMPLE_GO = "" } = process.env;
 const SOURCES = join(PROJECT_ROOT, "examples/other-languages");
 const PROTO = join(PROJECT_ROOT, "proto");
+const FILES = ["raftnode/database.proto", "raftnode/common.proto"];
 const SERVER_NAME = "db.example";
 const execute = promisify(execFile);
 
@@ -29,7 +31,7 @@ type Command = readonly [program: string, ...args: string[]];
 async function buildInPython(cwd: string): Promise<Command> {
   const flags = [`-I${PROTO}`, "--python_out=.", "--grpc_python_out=."];
   cpSync(join(SOURCES, "worker.py"), join(cwd, "worker.py"));
-  await execute(EXAMPLE_PYTHON, ["-m", "grpc_tools.protoc", ...flags, "service.proto"], { cwd });
+  await execute(EXAMPLE_PYTHON, ["-m", "grpc_tools.protoc", ...flags, ...FILES], { cwd });
   return [EXAMPLE_PYTHON, "worker.py"];
 }
 
@@ -37,7 +39,7 @@ async function buildInGo(folder: string): Promise<Command> {
   const cwd = join(folder, "go");
   cpSync(join(SOURCES, "go"), cwd, { recursive: true });
   const buf = join(PROJECT_ROOT, "node_modules/.bin/buf");
-  await execute(buf, ["generate", join(PROTO, "service.proto")], { cwd });
+  await execute(buf, ["generate", PROTO, ...FILES.flatMap((file) => ["--path", join(PROTO, file)])], { cwd });
   await execute(EXAMPLE_GO, ["build"], { cwd });
   return [join(cwd, "worker")];
 }

@@ -3,7 +3,8 @@
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftClientService, RaftMetricsService } from "../../src/gen/service_pb.js";
+import { RaftClientService } from "../../src/gen/raftnode/client_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { transportTo } from "../support/calls.js";
 import { addressesFor, type TestAddress } from "../support/nodes.js";
 import { startProcess } from "../support/processes.js";

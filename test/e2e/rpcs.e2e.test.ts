@@ -1,4 +1,4 @@
-// Calls every RPC of proto/service.proto and grpc.health.v1 on a real process over HTTP/2. The tests fail for an RPC that is
+// Calls every RPC of raftnode.v1 and grpc.health.v1 on a real process over HTTP/2. The tests fail for an RPC that is
 // missing from the table.
 
 import { join } from "node:path";
@@ -9,20 +9,15 @@ import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect
 import { expect, test } from "vitest";
 import { ConfChangeType, ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import { Health, HealthCheckResponse_ServingStatus } from "../../src/gen/grpc/health/v1/health_pb.js";
+import { AccessService } from "../../src/gen/raftnode/access_pb.js";
+import { EntryStanding, RaftAdminService } from "../../src/gen/raftnode/admin_pb.js";
+import { CallService } from "../../src/gen/raftnode/calls_pb.js";
+import { RaftClientService } from "../../src/gen/raftnode/client_pb.js";
+import { ExistsRequestSchema, KvService } from "../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService, Role } from "../../src/gen/raftnode/metrics_pb.js";
 import { MembershipContextSchema } from "../../src/gen/records/raft_pb.js";
-import {
-  AccessService,
-  CallService,
-  EntryStanding,
-  ExistsRequestSchema,
-  file_service,
-  KvService,
-  PlacementCenterService,
-  RaftAdminService,
-  RaftClientService,
-  RaftMetricsService,
-  Role,
-} from "../../src/gen/service_pb.js";
+import { PlacementCenterService } from "../../src/gen/service_pb.js";
+import { ownMethods } from "../support/every-method.js";
 import { freePorts } from "../support/ports.js";
 import { startProcess } from "../support/processes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -276,9 +271,9 @@ const SERVED_BY_DATABASES = [
   "TableService.WriteRows",
 ];
 
-test("every RPC is listed in the table", () => {
-  const known = [...file_service.services, Health].flatMap((service) =>
-    service.methods.map((method) => `${service.name}.${method.name}`),
+test("every RPC is listed in the table", async () => {
+  const known = [...(await ownMethods()), ...Health.methods].map(
+    ({ parent, name }) => `${parent.name}.${name}`,
   );
   const listed = [
     ...Object.keys(CALLS),

@@ -5,7 +5,7 @@ import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementService, type WatchResponse } from "../../examples/placement-center/gen/placement_pb.js";
 import { clusterTransport, resumeStream } from "../../src/client.js";
-import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { freePorts } from "../support/ports.js";
 import type { TestProcess } from "../support/test-process.js";
 import { connect, eventually, installExample, nodeVariables, run } from "./placement-example/support.js";

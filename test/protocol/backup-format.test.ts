@@ -3,7 +3,7 @@
 import { crc32 } from "node:zlib";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { SnapshotInfoSchema } from "../../src/gen/service_pb.js";
+import { SnapshotInfoSchema } from "../../src/gen/raftnode/admin_pb.js";
 import {
   BACKUP_FOOTER_BYTES,
   encodeBackupTrailer,

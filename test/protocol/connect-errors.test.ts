@@ -2,7 +2,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
-import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../src/gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../src/gen/raftnode/common_pb.js";
 import {
   ERROR_TABLE,
   errorDetail,

@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { checkFailures } from "../../src/admin/diagnosis/check-recovery.js";
 import { viewsOf } from "../../src/admin/diagnosis/group-view.js";
 import { cannotServe } from "../../src/admin/diagnosis/impairment.js";
-import { GroupReportSchema, GroupState } from "../../src/gen/service_pb.js";
+import { GroupReportSchema, GroupState } from "../../src/gen/raftnode/host_pb.js";
 import {
   factsOfResponse,
   fromConnectError,

@@ -2,7 +2,7 @@
 
 import { createClient, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { KvService } from "../../src/gen/service_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
 import { groupDialer } from "../../src/protocol/group-dialer.js";
 import { GROUP_HEADER } from "../../src/raft/transport/headers.js";
 

@@ -2,7 +2,7 @@
 
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { RaftClientService } from "../../src/gen/service_pb.js";
+import { RaftClientService } from "../../src/gen/raftnode/client_pb.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { clientRoutes } from "../../src/server/services/client-service.js";
 import { dialerOf } from "../support/client.js";

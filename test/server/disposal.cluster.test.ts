@@ -4,7 +4,7 @@ import { createClient, type Transport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { startCounter } from "../../examples/counter.js";
 import { clusterTransport, connectDatabase } from "../../src/client.js";
-import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import {
   defineDatabase,
   PlacementClient,

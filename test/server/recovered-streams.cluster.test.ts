@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { type RecoverOptions, recoverNode } from "../../src/admin/recovery/recover-node.js";
 import { clusterTransport } from "../../src/client/cluster/node-transport.js";
 import { resumeStream } from "../../src/client/cluster/resume-stream.js";
-import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { embedRaftNode } from "../../src/index.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { PlacementClient } from "../../src/store/client/client.js";

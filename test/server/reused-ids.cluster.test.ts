@@ -6,7 +6,7 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { DatabaseService } from "../../src/gen/service_pb.js";
+import { DatabaseService } from "../../src/gen/raftnode/database_pb.js";
 import { defineDatabase, defineMachine, type Machine } from "../../src/index.js";
 import { startCluster } from "../support/nodes.js";
 

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { clusterTransport, PlacementClient, resumeStream } from "../../src/client.js";
-import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { restoreIntoCluster, saveBackup, saveClusterBackup } from "../../src/index.js";
 import { inMemory } from "../database/command-machines/migration/releases.js";
 import { standalone } from "../database/support.js";

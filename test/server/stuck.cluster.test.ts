@@ -3,7 +3,9 @@
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { KV, Watch } from "../../src/gen/etcd/rpc_pb.js";
-import { DatabaseService, KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
+import { DatabaseService } from "../../src/gen/raftnode/database_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js";
 import type { Cancel } from "../../src/util/clock.js";
 import { runInProcess } from "../cli/recorded-output.js";

@@ -15,13 +15,10 @@ import {
 } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
-import {
-  ExistsRequestSchema,
-  KvService,
-  PlacementCenterService,
-  RaftAdminService,
-  RaftMetricsService,
-} from "../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../src/gen/raftnode/admin_pb.js";
+import { ExistsRequestSchema, KvService } from "../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
+import { PlacementCenterService } from "../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { WatchedFile } from "../../src/server/files/watched-file.js";
 import { ACCESS_ROLES, type AccessRole } from "../../src/server/services/access/access-policy.js";

@@ -8,15 +8,13 @@ import { Code, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { Auth, Watch } from "../../src/gen/etcd/rpc_pb.js";
-import {
-  CallService,
-  DatabaseService,
-  PlacementCenterService,
-  RaftClientService,
-  RaftDiscoveryService,
-  RaftHostService,
-  TableService,
-} from "../../src/gen/service_pb.js";
+import { CallService } from "../../src/gen/raftnode/calls_pb.js";
+import { RaftClientService } from "../../src/gen/raftnode/client_pb.js";
+import { DatabaseService } from "../../src/gen/raftnode/database_pb.js";
+import { RaftDiscoveryService } from "../../src/gen/raftnode/discovery_pb.js";
+import { RaftHostService } from "../../src/gen/raftnode/host_pb.js";
+import { TableService } from "../../src/gen/raftnode/tables_pb.js";
+import { PlacementCenterService } from "../../src/gen/service_pb.js";
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/raft/transport/headers.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../src/server/services/access/access-policy.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";

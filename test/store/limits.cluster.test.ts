@@ -4,7 +4,7 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { KV } from "../../src/gen/etcd/rpc_pb.js";
-import { KvService } from "../../src/gen/service_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { TestCluster } from "./cluster.js";
 

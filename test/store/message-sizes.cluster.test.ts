@@ -6,15 +6,15 @@ import type { DescMessage, DescMethod, DescMethodUnary, MessageInitShape } from 
 import { create } from "@bufbuild/protobuf";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { Health } from "../../src/gen/grpc/health/v1/health_pb.js";
+import { RaftAdminService } from "../../src/gen/raftnode/admin_pb.js";
 import {
   type KeyRangeSchema,
   KvService,
-  RaftAdminService,
-  RaftMetricsService,
   type TxnRequestSchema,
   TxnResponseSchema,
   type WatchEvent,
-} from "../../src/gen/service_pb.js";
+} from "../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { PlacementClient } from "../../src/store/client/client.js";
 import { limitTxnResponse } from "../../src/store/kv/service/kv-response-limits.js";
 import { TestCluster } from "./cluster.js";

@@ -13,18 +13,15 @@ import {
 import { expect, onTestFinished, test } from "vitest";
 import { Election, file_etcd_election } from "../../src/gen/etcd/election_pb.js";
 import { file_etcd_rpc, KV, Lease, Maintenance, Watch } from "../../src/gen/etcd/rpc_pb.js";
-import {
-  CallService,
-  DatabaseService,
-  file_service,
-  GetRequestSchema,
-  KvService,
-  PlacementCenterService,
-  RaftAdminService,
-  RaftMetricsService,
-} from "../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../src/gen/raftnode/admin_pb.js";
+import { CallService } from "../../src/gen/raftnode/calls_pb.js";
+import { DatabaseService } from "../../src/gen/raftnode/database_pb.js";
+import { GetRequestSchema, KvService } from "../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
+import { PlacementCenterService } from "../../src/gen/service_pb.js";
 import { encodeRequest } from "../../src/rpc/exchange/exchange-codec.js";
 import { clientOf } from "../support/client.js";
+import { ownMethods } from "../support/every-method.js";
 import { collectGarbage } from "../support/garbage.js";
 import { TestCluster } from "./cluster.js";
 
@@ -124,10 +121,13 @@ const UNREAD: readonly Unread[] = [
   },
 ];
 
-test("every RPC that streams responses is listed", () => {
-  const all = [file_service, file_etcd_rpc, file_etcd_election]
-    .flatMap(({ services }) => services.flatMap(({ methods }) => methods))
-    .filter(({ methodKind }) => methodKind === "server_streaming" || methodKind === "bidi_streaming");
+test("every RPC that streams responses is listed", async () => {
+  const ofEtcd = [file_etcd_rpc, file_etcd_election].flatMap(({ services }) =>
+    services.flatMap(({ methods }) => methods),
+  );
+  const all = [...(await ownMethods()), ...ofEtcd].filter(
+    ({ methodKind }) => methodKind === "server_streaming" || methodKind === "bidi_streaming",
+  );
   // The store does not serve these: see test/client/database.
   const listed = new Set<object>([
     ...UNREAD.map(({ method }) => method),

@@ -3,12 +3,9 @@
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import {
-  ErrorDetail_Outcome,
-  KvService,
-  RaftMetricsService,
-  ReadConsistency,
-} from "../../src/gen/service_pb.js";
+import { ErrorDetail_Outcome, ReadConsistency } from "../../src/gen/raftnode/common_pb.js";
+import { KvService } from "../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import type { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { clientOf, dialerOf } from "../support/client.js";

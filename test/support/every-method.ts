@@ -27,6 +27,11 @@ export async function everyMethod(): Promise<readonly DescMethod[]> {
     .flatMap(({ methods }) => methods);
 }
 
+/** The methods of the package `raftnode.v1`. */
+export async function ownMethods(): Promise<readonly DescMethod[]> {
+  return (await everyMethod()).filter(({ parent }) => parent.file.proto.package === "raftnode.v1");
+}
+
 const isUnary = (method: DescMethod): method is DescMethodUnary => method.methodKind === "unary";
 const isStreaming = (method: DescMethod): method is DescMethodStreaming => !isUnary(method);
 

@@ -1,8 +1,14 @@
 version: v2
+managed:
+  enabled: true
+  override:
+    - file_option: go_package
+      path: raftnode
+      value: worker/pb;pb
 plugins:
   - local: [go, tool, protoc-gen-go]
-    out: pb
-    opt: [paths=source_relative, "Mservice.proto=worker/pb;pb"]
+    out: .
+    opt: module=worker
   - local: [go, tool, protoc-gen-go-grpc]
-    out: pb
-    opt: [paths=source_relative, "Mservice.proto=worker/pb;pb"]
+    out: .
+    opt: module=worker

@@ -1,7 +1,7 @@
 // The body of a backup is opaque: only its state machine can read it. If the format is known, as for the built-in store, a
 // StateFormat can add checks and adjust the state for a new cluster.
 
-import type { SnapshotInfo } from "../../gen/service_pb.js";
+import type { SnapshotInfo } from "../../gen/raftnode/admin_pb.js";
 
 /** Limited because the store keeps a record of each restore. */
 export const MAX_RESTORED_BEFORE = 1_000;

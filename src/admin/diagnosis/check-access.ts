@@ -1,6 +1,6 @@
 // Diagnoses nodes that list what their callers may do, but do not limit them to that list.
 
-import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { type Finding, warning } from "./finding.js";
 

@@ -1,6 +1,6 @@
 // Reports what the comparisons of states have shown about the replicas of a cluster.
 
-import type { StateAgreement } from "../../gen/service_pb.js";
+import type { StateAgreement } from "../../gen/raftnode/metrics_pb.js";
 import { type GroupId, maxOf, type NodeId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { countOf, type Finding, ok, problem } from "./finding.js";

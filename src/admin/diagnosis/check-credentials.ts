@@ -1,6 +1,6 @@
 // Diagnoses certificates and token files. A node keeps serving when they are wrong, so an operator would only notice later.
 
-import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { EXPIRY_WARNING_MS } from "../../protocol/certificate-expiry.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { type Finding, warning } from "./finding.js";

@@ -1,7 +1,8 @@
 // Diagnoses a database: the progress of its indexes and backfills, its slow or failing handlers, and whether the next release
 // may delete `previous`.
 
-import type { Member, MetricsResponse, ProcessReport } from "../../gen/service_pb.js";
+import type { ProcessReport } from "../../gen/raftnode/host_pb.js";
+import type { Member, MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import type { DatabaseTaskStatus } from "../../protocol/database-report.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { remedy } from "../../raft/remedies/remedy.js";

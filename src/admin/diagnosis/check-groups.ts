@@ -1,7 +1,7 @@
 // Diagnoses the groups of multi-group processes from their reports, and gives advice for each problem. A problem that many groups
 // share is reported once.
 
-import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
+import { type GroupReport, GroupState, type ProcessReport } from "../../gen/raftnode/host_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { checkOpenAccess } from "./check-access.js";
 import { checkAgreement } from "./check-agreement.js";

@@ -1,6 +1,6 @@
 // Checks that all nodes belong to one cluster, and that each member is a single process at its registered address.
 
-import type { Member, Membership, MetricsResponse } from "../../gen/service_pb.js";
+import type { Member, Membership, MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
 import { isSameAddress, isWildcardAddress } from "../../util/same-address.js";

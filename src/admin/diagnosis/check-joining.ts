@@ -1,6 +1,6 @@
 // Diagnoses nodes with `addresses`, which form and join their cluster by themselves, and say what they wait for.
 
-import type { Member, MetricsResponse } from "../../gen/service_pb.js";
+import type { Member, MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
 import { isSameAddress } from "../../util/same-address.js";

@@ -1,6 +1,6 @@
 // Compares the `addresses` of the members with their membership.
 
-import type { Member } from "../../gen/service_pb.js";
+import type { Member } from "../../gen/raftnode/metrics_pb.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";

@@ -6,7 +6,7 @@ import {
   type OperationRecord,
   type ProcessReport,
   ProcessState,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/host_pb.js";
 import { isRunningAt } from "../../protocol/operation-lease.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";

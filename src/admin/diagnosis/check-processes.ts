@@ -1,6 +1,6 @@
 // Finds multi-group processes that do not respond, or that run at another address than their groups name.
 
-import { type ProcessReport, ProcessState } from "../../gen/service_pb.js";
+import { type ProcessReport, ProcessState } from "../../gen/raftnode/host_pb.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { remedyForEndpoints, remedyForRefusal } from "./endpoint-remedy.js";

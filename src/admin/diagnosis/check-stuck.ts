@@ -1,6 +1,6 @@
 // Reports replicas that know a leader but make no progress, and links that work in one direction only.
 
-import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { type Finding, problem } from "./finding.js";
 import { type GroupView, named } from "./group-view.js";

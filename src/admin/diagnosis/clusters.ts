@@ -1,6 +1,6 @@
 // Sorts the nodes that a tool has reached into clusters. Two clusters may have the same cluster id.
 
-import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import {
   areDifferentClusters,
   type Folders,

@@ -1,7 +1,7 @@
 // Collects the indexes and backfills of a database from the reports of its nodes, and words them for `status`, `doctor` and the
 // console.
 
-import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { type DatabaseTaskStatus, mergeTasks } from "../../protocol/database-report.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 

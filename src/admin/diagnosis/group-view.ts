@@ -4,11 +4,11 @@ import { create } from "@bufbuild/protobuf";
 import {
   type GroupReport,
   GroupState,
-  type Member,
   type ProcessDirectory,
   type ProcessReport,
   ProcessReportSchema,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/host_pb.js";
+import type { Member } from "../../gen/raftnode/metrics_pb.js";
 import type { Subject } from "./finding.js";
 import { allVoters, countVoters, type Voters } from "./majority.js";
 

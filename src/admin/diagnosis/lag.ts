@@ -1,7 +1,7 @@
 // Decides whether a replica lags. A few entries may be a moment's work or a minute's, so one look shows only a long backlog. A
 // second look shows whether the replica has meanwhile applied what was committed at the first.
 
-import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { type GroupId, type LogIndex, maxOf } from "../../raft/core/types.js";
 
 /** A replica that is further behind than this lags, however fast it is. */

@@ -1,6 +1,6 @@
 // Counts the voters of a group. During joint consensus, it needs a majority of the new voters and one of the former voters.
 
-import type { Membership } from "../../gen/service_pb.js";
+import type { Membership } from "../../gen/raftnode/metrics_pb.js";
 
 export interface Voters {
   readonly voters: readonly bigint[];

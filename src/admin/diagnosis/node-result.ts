@@ -1,6 +1,6 @@
 // The result of querying a node for its metrics.
 
-import { type ClusterResponse, type MetricsResponse, Role } from "../../gen/service_pb.js";
+import { type ClusterResponse, type MetricsResponse, Role } from "../../gen/raftnode/metrics_pb.js";
 import { maxOf } from "../../raft/core/types.js";
 
 export interface NodeResponse {

@@ -5,12 +5,12 @@ import {
   type DirectoryEntry,
   type GroupReport,
   GroupState,
-  type Member,
   type OperationRecord,
   ProcessState,
   type Recipient,
   RecipientSchema,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/host_pb.js";
+import type { Member } from "../../gen/raftnode/metrics_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { NO_BOOTSTRAP_ID } from "../../raft/runtime/bootstrap/bootstrap-id.js";
 import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";

@@ -2,7 +2,7 @@
 // peers, so a command that is aimed at a copy would change the original cluster.
 
 import { createClient } from "@connectrpc/connect";
-import { type ProcessesResponse, RaftHostService } from "../../gen/service_pb.js";
+import { type ProcessesResponse, RaftHostService } from "../../gen/raftnode/host_pb.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { HostOperationError } from "./operation.js";
 

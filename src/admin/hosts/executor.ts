@@ -5,7 +5,7 @@ import { randomInt } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
-import { OperationRecordSchema, ProcessState } from "../../gen/service_pb.js";
+import { OperationRecordSchema, ProcessState } from "../../gen/raftnode/host_pb.js";
 import { bearer } from "../../protocol/bearer.js";
 import { ConnectDialer } from "../../protocol/connect-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";

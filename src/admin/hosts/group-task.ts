@@ -3,7 +3,8 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
-import { type MembershipResponse, RaftAdminService, RaftMetricsService, Role } from "../../gen/service_pb.js";
+import { type MembershipResponse, RaftAdminService } from "../../gen/raftnode/admin_pb.js";
+import { RaftMetricsService, Role } from "../../gen/raftnode/metrics_pb.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { groupDialer } from "../../protocol/group-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";

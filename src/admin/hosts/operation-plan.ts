@@ -1,7 +1,8 @@
 // Turns an operation and the state of the cluster into a change for each group. Moves that an earlier operation left unfinished
 // come first, so any operation leaves the groups with the members that were intended.
 
-import { GroupState, type Member, ProcessState } from "../../gen/service_pb.js";
+import { GroupState, ProcessState } from "../../gen/raftnode/host_pb.js";
+import type { Member } from "../../gen/raftnode/metrics_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { isRunning } from "../diagnosis/group-view.js";

@@ -1,7 +1,7 @@
 // Chooses the moves of the operations that place replicas. It adds to the planner what a real cluster needs: the rules of group 0,
 // learners that become voters, and refusals.
 
-import { ProcessState } from "../../gen/service_pb.js";
+import { ProcessState } from "../../gen/raftnode/host_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { remedy } from "../../raft/remedies/remedy.js";

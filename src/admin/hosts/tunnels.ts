@@ -1,7 +1,7 @@
 // Recognises a tunnel to processes with many groups. A survey works through one, because the endpoint asks its peers.
 
 import { createClient } from "@connectrpc/connect";
-import { type ProcessReport, RaftHostService } from "../../gen/service_pb.js";
+import { type ProcessReport, RaftHostService } from "../../gen/raftnode/host_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import type { HostFacts } from "../diagnosis/group-view.js";

@@ -1,7 +1,7 @@
 // Rewrites the process directory of a survivor, so that it agrees with the recovered groups.
 
 import { create, equals, toJsonString } from "@bufbuild/protobuf";
-import { type DirectoryEntry, ProcessDirectorySchema, ProcessState } from "../../gen/service_pb.js";
+import { type DirectoryEntry, ProcessDirectorySchema, ProcessState } from "../../gen/raftnode/host_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import { openDirectoryFile } from "../../server/host/directory/directory.js";

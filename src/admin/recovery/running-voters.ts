@@ -3,7 +3,8 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
-import { GroupState, RaftHostService, RaftMetricsService } from "../../gen/service_pb.js";
+import { GroupState, RaftHostService } from "../../gen/raftnode/host_pb.js";
+import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { ConnectDialer } from "../../protocol/connect-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { isJoint, type Membership } from "../../raft/runtime/membership/membership.js";

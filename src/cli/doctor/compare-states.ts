@@ -6,7 +6,7 @@ import { type Finding, warning } from "../../admin/diagnosis/finding.js";
 import type { HostFacts } from "../../admin/diagnosis/group-view.js";
 import { hasResponded, leadersAmong, type NodeResult } from "../../admin/diagnosis/node-result.js";
 import { failureOf } from "../../client/error.js";
-import { type CompareStatesResponse, RaftMetricsService } from "../../gen/service_pb.js";
+import { type CompareStatesResponse, RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { groupDialer } from "../../protocol/group-dialer.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";

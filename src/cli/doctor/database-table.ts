@@ -2,7 +2,7 @@
 
 import { toJson } from "@bufbuild/protobuf";
 import { MORE_TASKS, obstacleOf, type TaskList } from "../../admin/diagnosis/database-tasks.js";
-import { DatabaseReportSchema, type MetricsResponse } from "../../gen/service_pb.js";
+import { DatabaseReportSchema, type MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { formatTable } from "../output.js";
 
 /** Returns the table after an empty line, or nothing if there are no tasks. */

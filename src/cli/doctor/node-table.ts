@@ -1,7 +1,7 @@
 // Formats node metrics for `status`.
 
 import { tasksOfGroup } from "../../admin/diagnosis/database-tasks.js";
-import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { versionLabel } from "../../protocol/machine-version.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { formatTable, toJsonLine } from "../output.js";

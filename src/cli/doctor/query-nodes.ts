@@ -3,7 +3,7 @@
 import { createClient } from "@connectrpc/connect";
 import { hasResponded, type NodeResult } from "../../admin/diagnosis/node-result.js";
 import { failureOf } from "../../client/error.js";
-import { RaftMetricsService } from "../../gen/service_pb.js";
+import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { groupDialer } from "../../protocol/group-dialer.js";
 import { addressesOf } from "../../protocol/node-addresses.js";
 import type { GroupId } from "../../raft/core/types.js";

@@ -4,7 +4,7 @@ import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { isClosedGroup0 } from "../../admin/diagnosis/group-view.js";
 import { clusterStateOf, leftGroup0 } from "../../admin/hosts/cluster-state.js";
 import type { HostOperation } from "../../admin/hosts/operation.js";
-import { GroupState, ProcessState } from "../../gen/service_pb.js";
+import { GroupState, ProcessState } from "../../gen/raftnode/host_pb.js";
 import { factsOfResponse } from "../../protocol/connect-errors.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { adviceOf, type Remedy, remedy } from "../../raft/remedies/remedy.js";

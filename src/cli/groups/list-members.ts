@@ -2,7 +2,7 @@
 
 import { byCluster } from "../../admin/diagnosis/clusters.js";
 import { hasResponded } from "../../admin/diagnosis/node-result.js";
-import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import type { ClusterMembers } from "../../store/client/client.js";
 import { withClient } from "../client-session.js";
 import { queryNodes } from "../doctor/query-nodes.js";

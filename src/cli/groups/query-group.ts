@@ -2,7 +2,7 @@
 
 import { hasResponded, type NodeFailure } from "../../admin/diagnosis/node-result.js";
 import type { NoHost } from "../../admin/hosts/survey.js";
-import { GroupState } from "../../gen/service_pb.js";
+import { GroupState } from "../../gen/raftnode/host_pb.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";

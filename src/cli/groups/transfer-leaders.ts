@@ -6,7 +6,7 @@ import { groupsNamed, isRunning, leadingReport } from "../../admin/diagnosis/gro
 import { type ClusterGroup, type ClusterState, clusterStateOf } from "../../admin/hosts/cluster-state.js";
 import { DEFAULT_PARALLEL } from "../../admin/hosts/executor.js";
 import type { GroupProblem } from "../../admin/hosts/operation.js";
-import { RaftAdminService } from "../../gen/service_pb.js";
+import { RaftAdminService } from "../../gen/raftnode/admin_pb.js";
 import { groupDialer } from "../../protocol/group-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";

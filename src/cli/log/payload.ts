@@ -4,9 +4,9 @@ import { fromBinary } from "@bufbuild/protobuf";
 import { decodeEntry } from "../../database/ledger/entry-format.js";
 import { decodeWrites } from "../../database/ledger/writes-entry.js";
 import { ConfChangeType, type Entry, EntryType } from "../../gen/eraftpb_pb.js";
+import type { KeyRange } from "../../gen/raftnode/kv_pb.js";
 import { MembershipContextSchema } from "../../gen/records/raft_pb.js";
 import { KvCommandSchema } from "../../gen/records/store_pb.js";
-import type { KeyRange } from "../../gen/service_pb.js";
 import { decodeConfChange } from "../../raft/core/confchange/conf-change.js";
 import { summarizeTypedEntry, summarizeWrites } from "./typed-entry.js";
 

@@ -8,7 +8,7 @@ import {
 } from "../../database/protocol/values/json-text.js";
 import { keyText, parseKey } from "../../database/tables/key-text.js";
 import { encodeKey } from "../../database/tables/table-keys.js";
-import type { WriteRowsResponse } from "../../gen/service_pb.js";
+import type { WriteRowsResponse } from "../../gen/raftnode/tables_pb.js";
 import { messageOf } from "../../util/thrown.js";
 import { usage } from "../exit-status.js";
 

@@ -10,7 +10,7 @@ import {
   type TableRow,
   TableService,
   type WriteRowsResponse,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/tables_pb.js";
 import type { ClientChannel } from "../../store/client/channel.js";
 import type { ClientOptions } from "../arguments.js";
 import { withChannel } from "../client-session.js";

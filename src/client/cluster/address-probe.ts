@@ -2,7 +2,7 @@
 // cannot choose its node there, but the balancer chooses again for a new connection, or for a new request.
 
 import type { Transport } from "@connectrpc/connect";
-import type { LeaderResponse } from "../../gen/service_pb.js";
+import type { LeaderResponse } from "../../gen/raftnode/metrics_pb.js";
 import type { CandidateConnection } from "../../rpc/dialing/peer-dialer.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import type { Cancel } from "../../util/clock.js";

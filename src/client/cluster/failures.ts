@@ -6,7 +6,7 @@
 
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/raftnode/common_pb.js";
 import { HANDLER_FAILED } from "../../protocol/command-errors.js";
 import { errorDetail, NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
 import { rejectionOf } from "../../protocol/rejections.js";

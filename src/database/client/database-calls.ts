@@ -7,13 +7,13 @@ import type { NodeAffinity } from "../../client/cluster/node-affinity.js";
 import type { ClusterTransport } from "../../client/cluster/options.js";
 import type { StartedCall } from "../../client/failover.js";
 import { WriteIds } from "../../client/write-ids.js";
+import { ReadConsistency } from "../../gen/raftnode/common_pb.js";
 import {
   type DatabaseCommandRequest,
   DatabaseService,
   type DescribeDatabaseResponse,
-  RaftMetricsService,
-  ReadConsistency,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/database_pb.js";
+import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { CommandRejected, type RejectionParts } from "../../protocol/command-rejected.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { type CommandOptions, requireCommandOptions } from "../../protocol/keys/command-options.js";

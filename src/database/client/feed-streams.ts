@@ -3,7 +3,10 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
 import { StreamOrigin } from "../../client/cluster/stream-origin.js";
-import type { DatabaseChangesRequestSchema, DatabaseChangesResponse } from "../../gen/service_pb.js";
+import type {
+  DatabaseChangesRequestSchema,
+  DatabaseChangesResponse,
+} from "../../gen/raftnode/database_pb.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import type { Clock } from "../../util/clock.js";

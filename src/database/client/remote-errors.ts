@@ -2,7 +2,7 @@
 
 import { ConnectError } from "@connectrpc/connect";
 import { type FailureRow, rowOf } from "../../client/failure-table.js";
-import { type DatabaseErrorDetail, DatabaseErrorDetailSchema } from "../../gen/service_pb.js";
+import { type DatabaseErrorDetail, DatabaseErrorDetailSchema } from "../../gen/raftnode/database_pb.js";
 import { ChangesCompacted, CommandFailed, HANDLER_FAILED } from "../../protocol/command-errors.js";
 import { errorDetail, statedOutcome } from "../../protocol/connect-errors.js";
 import type { LogIndex } from "../../raft/core/types.js";

@@ -4,7 +4,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { cancellable } from "../../client/abort.js";
 import { resumeStream } from "../../client/cluster/resume-stream.js";
 import { warnOnce } from "../../client/warn-once.js";
-import type { DatabaseChangesResponse } from "../../gen/service_pb.js";
+import type { DatabaseChangesResponse } from "../../gen/raftnode/database_pb.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { Clock } from "../../util/clock.js";
 import { checkedSignal } from "../../util/shared-signal.js";

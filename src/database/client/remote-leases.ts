@@ -4,7 +4,7 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { endsFeed } from "../../client/failure-table.js";
 import { emitWarning } from "../../client/warn-once.js";
-import { type DatabaseLeaseSchema, DatabaseService } from "../../gen/service_pb.js";
+import { type DatabaseLeaseSchema, DatabaseService } from "../../gen/raftnode/database_pb.js";
 import { CommandRejected, type RejectionParts } from "../../protocol/command-rejected.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { SYSTEM_HOLDER_CLOCK } from "../../protocol/lease-holder.js";

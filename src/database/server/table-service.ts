@@ -3,7 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
-import { TableService, WriteRowsResponseSchema } from "../../gen/service_pb.js";
+import { TableService, WriteRowsResponseSchema } from "../../gen/raftnode/tables_pb.js";
 import { errorDetail, NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { callUnary } from "../../rpc/dialing/unary.js";

@@ -3,7 +3,7 @@
 import type { DescMethod } from "@bufbuild/protobuf";
 import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/raftnode/common_pb.js";
 import { messageOf } from "../../util/thrown.js";
 import type { NodeId } from "../core/types.js";
 import { factsOf } from "../runtime/error-facts.js";

@@ -2,7 +2,7 @@
 
 import type { IncomingHttpHeaders } from "node:http";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/raftnode/common_pb.js";
 import type { Routes, SelectRoutes } from "../../rpc/calls/routing.js";
 import type { GroupId } from "../core/types.js";
 import { GROUP_HEADER, parseGroupId } from "./headers.js";

@@ -2,7 +2,7 @@
 // message with millions of them takes no more memory than its bytes.
 
 import { BinaryReader } from "@bufbuild/protobuf/wire";
-import { CallService } from "../../gen/service_pb.js";
+import { CallService } from "../../gen/raftnode/calls_pb.js";
 import { BackwardWriter } from "../../util/protobuf/backward-writer.js";
 import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../wire/message-frames.js";
 

@@ -5,7 +5,7 @@ import type { ClientHttp2Stream, IncomingHttpHeaders } from "node:http2";
 import { type DescMethodUnary, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { EmptySchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { CallService } from "../../gen/service_pb.js";
+import { CallService } from "../../gen/raftnode/calls_pb.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import type { Clock } from "../../util/clock.js";
 import { type CallProtocol, callTransport, type ResponseHead } from "../sessions/call-transport.js";

@@ -2,7 +2,7 @@
 
 import { create, type DescMessage, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/raftnode/common_pb.js";
 import { messageOf } from "../../util/thrown.js";
 import { callErrorOf } from "./call-error.js";
 

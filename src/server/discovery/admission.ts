@@ -1,7 +1,7 @@
 // The leader's side of joining: it adds a newcomer, an empty node that asks to join, as a learner. If a silent member has the
 // newcomer's address, that member is taken to have lost its data folder, and the same change removes it.
 
-import type { NodeDescription } from "../../gen/service_pb.js";
+import type { NodeDescription } from "../../gen/raftnode/discovery_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { MAX_MEMBERS } from "../../raft/runtime/bootstrap/initialize.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";

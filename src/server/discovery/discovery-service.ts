@@ -2,7 +2,7 @@
 
 import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { type NodeDescription, RaftDiscoveryService } from "../../gen/service_pb.js";
+import { type NodeDescription, RaftDiscoveryService } from "../../gen/raftnode/discovery_pb.js";
 import { ConnectDialer, type ConnectDialerOptions } from "../../protocol/connect-dialer.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { MAX_MEMBERS } from "../../raft/runtime/bootstrap/initialize.js";

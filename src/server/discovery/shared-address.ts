@@ -1,7 +1,7 @@
 // Finds out whether other processes share the founder's address, as the replicas of a scaled service do. Each of them would
 // otherwise form a cluster of its own.
 
-import type { NodeDescription } from "../../gen/service_pb.js";
+import type { NodeDescription } from "../../gen/raftnode/discovery_pb.js";
 import type { Clock } from "../../util/clock.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { DiscoveringNode, Visit } from "./ports.js";

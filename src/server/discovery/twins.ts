@@ -4,7 +4,7 @@
 // A sole voter needs nobody's consent, so each of several would acknowledge its own writes. It therefore refuses commands while it
 // may have a twin. A cluster of several voters keeps serving.
 
-import type { NodeDescription } from "../../gen/service_pb.js";
+import type { NodeDescription } from "../../gen/raftnode/discovery_pb.js";
 import type { Clock } from "../../util/clock.js";
 import type { Logger } from "../../util/logger.js";
 import { isSameAddress } from "../../util/same-address.js";

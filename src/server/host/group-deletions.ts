@@ -2,7 +2,7 @@
 // replica, and passes the record on until all others have confirmed it, so it also reaches those that are down now.
 
 import { create } from "@bufbuild/protobuf";
-import { type GroupDeletion, GroupDeletionSchema } from "../../gen/service_pb.js";
+import { type GroupDeletion, GroupDeletionSchema } from "../../gen/raftnode/host_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";

@@ -2,7 +2,7 @@
 // a backup can then see whether a group may be missing. That seldom changes, so an idle cluster spends nothing on it.
 
 import { create } from "@bufbuild/protobuf";
-import { type NodeGroups, NodeGroupsSchema } from "../../gen/service_pb.js";
+import { type NodeGroups, NodeGroupsSchema } from "../../gen/raftnode/host_pb.js";
 import { type NodeId, sortedIds } from "../../raft/core/types.js";
 import { memberIds } from "../../raft/runtime/membership/membership.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";

@@ -1,7 +1,7 @@
 // Converts a node's resource usage and recent load to protobuf messages.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import type { LoadIntervalSchema, NodeUsageSchema } from "../../gen/service_pb.js";
+import type { LoadIntervalSchema, NodeUsageSchema } from "../../gen/raftnode/metrics_pb.js";
 import type { LogFileStats } from "../../raft/storage/log/log-file.js";
 import type { CertificateExpiry } from "../security/expiry.js";
 import type { RecentLoad } from "./recent-load.js";

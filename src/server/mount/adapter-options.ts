@@ -6,15 +6,13 @@ import type { ConnectNodeAdapterOptions } from "@connectrpc/connect-node";
 import { Health } from "../../gen/grpc/health/v1/health_pb.js";
 import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as AlphaReflection } from "../../gen/grpc/reflection/v1alpha/reflection_pb.js";
-import {
-  AccessService,
-  DatabaseService,
-  PlacementCenterService,
-  RaftAdminService,
-  RaftClientService,
-  RaftMetricsService,
-  TableService,
-} from "../../gen/service_pb.js";
+import { AccessService } from "../../gen/raftnode/access_pb.js";
+import { RaftAdminService } from "../../gen/raftnode/admin_pb.js";
+import { RaftClientService } from "../../gen/raftnode/client_pb.js";
+import { DatabaseService } from "../../gen/raftnode/database_pb.js";
+import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
+import { TableService } from "../../gen/raftnode/tables_pb.js";
+import { PlacementCenterService } from "../../gen/service_pb.js";
 import {
   type NodeRequest,
   raftContextValues,

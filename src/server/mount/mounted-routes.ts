@@ -19,7 +19,7 @@ import {
   uResponseNotFound,
 } from "@connectrpc/connect/protocol";
 import { compressionBrotli, compressionGzip } from "@connectrpc/connect-node";
-import { CallService } from "../../gen/service_pb.js";
+import { CallService } from "../../gen/raftnode/calls_pb.js";
 import { NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
 import { markAsNotStarted } from "../../protocol/retry-safety.js";
 import { ShuttingDown } from "../../raft/routing/errors.js";

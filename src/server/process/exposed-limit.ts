@@ -1,7 +1,7 @@
 // Makes `expose`, `routes` and `serviceRoles` a limit for a process without tokens: gives it a local token, and a way to ask the other
 // members for theirs.
 
-import { AccessService } from "../../gen/service_pb.js";
+import { AccessService } from "../../gen/raftnode/access_pb.js";
 import { bearer } from "../../protocol/bearer.js";
 import type { ConnectDialer } from "../../protocol/connect-dialer.js";
 import { callUnary } from "../../rpc/dialing/unary.js";

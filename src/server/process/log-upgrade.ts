@@ -2,7 +2,8 @@
 // no agreement. The wait only keeps the way back open while the cluster is upgraded node by node.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { PlacementCenterService, RaftMetricsService } from "../../gen/service_pb.js";
+import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
+import { PlacementCenterService } from "../../gen/service_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { NEWEST_LOG_FORMAT } from "../../raft/storage/log/records/log-format.js";
 import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";

@@ -1,7 +1,8 @@
 // The option `allowedOrigins`: which web pages may call which methods.
 
 import { createMethodUrl } from "@connectrpc/connect/protocol";
-import { DatabaseService, RaftMetricsService } from "../../gen/service_pb.js";
+import { DatabaseService } from "../../gen/raftnode/database_pb.js";
+import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { OriginPolicy } from "../../rpc/calls/cors.js";
 import { shown } from "../../util/shown.js";

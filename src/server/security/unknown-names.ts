@@ -1,7 +1,7 @@
 // Finds names in the security options that a node would ignore.
 
 import type { DescService } from "@bufbuild/protobuf";
-import { CallService } from "../../gen/service_pb.js";
+import { CallService } from "../../gen/raftnode/calls_pb.js";
 import type { Logger } from "../../util/logger.js";
 import { closestWord } from "../../util/suggestion.js";
 import {

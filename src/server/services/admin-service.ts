@@ -3,13 +3,13 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
-import type { ReadStateRequest, ReadStateResponseSchema } from "../../gen/service_pb.js";
+import type { ReadStateRequest, ReadStateResponseSchema } from "../../gen/raftnode/admin_pb.js";
 import {
   CompactResponseSchema,
   RaftAdminService,
   TakeSnapshotResponseSchema,
   TransferLeaderResponseSchema,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/admin_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
@@ -60,6 +60,7 @@ export type StateReader = (
   signal: AbortSignal,
 ) => Promise<MessageInitShape<typeof ReadStateResponseSchema>>;
 
+/** The options of `adminRoutes` for any kind of state machine. */
 export interface AdminServiceOptions extends MembershipCallsOptions {
   readonly node: AdministeredNode;
   /** Without it, `LogLevel` fails with `unsupported`. */

@@ -3,7 +3,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
-import { RaftClientService, ReadResponseSchema, WriteResponseSchema } from "../../gen/service_pb.js";
+import { RaftClientService, ReadResponseSchema } from "../../gen/raftnode/client_pb.js";
+import { WriteResponseSchema } from "../../gen/service_pb.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";

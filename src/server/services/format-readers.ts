@@ -1,6 +1,6 @@
 // Finds out which command formats the members of a group can read.
 
-import type { MetricsResponse } from "../../gen/service_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";

@@ -1,7 +1,7 @@
 // Queries other nodes. The failure of a node is part of the result.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { type MetricsResponse, RaftMetricsService } from "../../gen/service_pb.js";
+import { type MetricsResponse, RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../../rpc/dialing/unary.js";

@@ -14,6 +14,7 @@ import {
   type ServerReflectionRequest,
 } from "../../gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as ServerReflectionAlpha } from "../../gen/grpc/reflection/v1alpha/reflection_pb.js";
+import { file_raftnode_common } from "../../gen/raftnode/common_pb.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { untilAborted } from "../../util/until-aborted.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
@@ -86,6 +87,8 @@ class DescriptorIndex {
 
   constructor(services: readonly DescService[]) {
     this.#services = services;
+    // A call to any service can fail with the details in this file.
+    this.#addFile(file_raftnode_common);
     for (const { file } of services) this.#addFile(file);
     this.#registry = createRegistry(...this.#files.values());
   }

@@ -2,7 +2,7 @@
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import type { Interceptor, MethodImplSpec } from "@connectrpc/connect";
-import { DatabaseService } from "../../gen/service_pb.js";
+import { DatabaseService } from "../../gen/raftnode/database_pb.js";
 import { RepeatableHandler } from "../../protocol/keys/repeatable-handler.js";
 import { hasSideEffects, isIdempotent } from "../../protocol/retry-safety.js";
 

@@ -13,7 +13,7 @@ import {
   type SkipEntryStepResponse,
   SkipEntryStepResponseSchema,
   SkipEntryStepRequest_Step as Step,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/admin_pb.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../../raft/core/types.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { ServiceError } from "../../raft/routing/errors.js";

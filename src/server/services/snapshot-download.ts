@@ -2,13 +2,13 @@
 
 import { create, fromBinary, type MessageInitShape } from "@bufbuild/protobuf";
 import type { Snapshot } from "../../gen/eraftpb_pb.js";
-import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../gen/records/raft_pb.js";
 import {
   type DownloadSnapshotResponse,
   DownloadSnapshotResponseSchema,
   type SnapshotInfo,
   SnapshotInfoSchema,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/admin_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../gen/records/raft_pb.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";

@@ -3,15 +3,17 @@
 import { create } from "@bufbuild/protobuf";
 import type { ServiceImpl } from "@connectrpc/connect";
 import {
-  type CompareStatesResponse,
-  CompareStatesResponseSchema,
   type InspectStateResponse,
   InspectStateResponseSchema,
   type RaftAdminService,
+} from "../../gen/raftnode/admin_pb.js";
+import {
+  type CompareStatesResponse,
+  CompareStatesResponseSchema,
   type RaftMetricsService,
   type StateAgreement as StateAgreementMessage,
   StateAgreementSchema,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/metrics_pb.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { BUCKETS } from "../../raft/runtime/comparison/inspection.js";
 import type { StateComparison } from "../../raft/runtime/comparison/verdict.js";

@@ -21,7 +21,8 @@ import { CLIENT_OPTIONS, checkSpellingOfOptions } from "../../client/misspelt-op
 import type { PlacementClientOptions, RequestOptions } from "../../client/options.js";
 import { warnOfSwitch } from "../../client/switch-warning.js";
 import { WriteIds } from "../../client/write-ids.js";
-import { KvService, ReadConsistency } from "../../gen/service_pb.js";
+import { ReadConsistency } from "../../gen/raftnode/common_pb.js";
+import { KvService } from "../../gen/raftnode/kv_pb.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { shown } from "../../util/shown.js";
 import { SnapshotStreamInvalid } from "./snapshot.js";

@@ -23,7 +23,9 @@ import type {
   WriteConditions,
 } from "../../client/options.js";
 import { Auth } from "../../gen/etcd/rpc_pb.js";
-import { KvService, type MetricsResponse, type SnapshotInfo } from "../../gen/service_pb.js";
+import type { SnapshotInfo } from "../../gen/raftnode/admin_pb.js";
+import { KvService } from "../../gen/raftnode/kv_pb.js";
+import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import type { Defined, Having } from "../../protocol/mistake.js";
 import { withJson, withShallowJson } from "../../raft/core/json-view.js";
 import { plainOptions } from "../../raft/core/plain-options.js";

@@ -20,11 +20,10 @@ import type {
 import {
   type MembershipResponse,
   type MembershipResponseSchema,
-  type MetricsResponse,
   RaftAdminService,
-  RaftMetricsService,
   type SnapshotInfo,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/admin_pb.js";
+import { type MetricsResponse, RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { withJson } from "../../raft/core/json-view.js";
 import type { NodeId } from "../../raft/core/types.js";
 import type { ClientChannel } from "./channel.js";

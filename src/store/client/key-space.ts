@@ -2,7 +2,7 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { invalidArgument } from "../../client/error.js";
-import type { KeyRangeSchema } from "../../gen/service_pb.js";
+import type { KeyRangeSchema } from "../../gen/raftnode/kv_pb.js";
 import { shown } from "../../util/shown.js";
 
 /**

@@ -3,17 +3,17 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { invalidArgument } from "../../client/error.js";
 import type { DeleteRangeOptions, ReadOptions } from "../../client/options.js";
+import { ReadConsistency } from "../../gen/raftnode/common_pb.js";
 import {
   Compare_Relation,
   type CompareSchema,
   type DeleteRangeRequestSchema,
   type DeleteRangeResponse,
   type KeyValue,
-  ReadConsistency,
   type TxnOperationSchema,
   type TxnResponse,
   type TxnResult,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/kv_pb.js";
 import { assertNever } from "../../raft/core/errors.js";
 import { type JsonValue, toJson } from "../../raft/core/json-view.js";
 import { shown } from "../../util/shown.js";

@@ -3,7 +3,7 @@
 
 import { PlacementError } from "../../client/error.js";
 import type { GrantLeaseOptions, LeaseView, RequestOptions } from "../../client/options.js";
-import { KvService } from "../../gen/service_pb.js";
+import { KvService } from "../../gen/raftnode/kv_pb.js";
 import { elapsedMs, MIN_RENEWAL_SHARE, readClocks, reliableMs } from "../../protocol/lease-holder.js";
 import { durationMs, longMs, shortMs } from "../../protocol/long-duration.js";
 import { withJson } from "../../raft/core/json-view.js";

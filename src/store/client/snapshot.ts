@@ -1,7 +1,11 @@
 // Downloads the body of a node's snapshot as a stream; checks the offset of each chunk, and the checksum at the end.
 
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
-import { type DownloadSnapshotResponse, RaftAdminService, type SnapshotInfo } from "../../gen/service_pb.js";
+import {
+  type DownloadSnapshotResponse,
+  RaftAdminService,
+  type SnapshotInfo,
+} from "../../gen/raftnode/admin_pb.js";
 import { crc32 } from "../../util/checksum.js";
 
 /** The download is cancelled if the node sends nothing for this long. Taking a snapshot of a large state can be slow. */

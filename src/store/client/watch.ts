@@ -11,7 +11,7 @@ import {
   WatchEvent_Kind,
   WatchRequestSchema,
   type WatchResponse,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/kv_pb.js";
 import { withShallowJson } from "../../raft/core/json-view.js";
 import { isTlsMismatch } from "../../rpc/transport-errors.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";

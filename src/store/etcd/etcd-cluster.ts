@@ -11,7 +11,7 @@ import {
   PromoteLearnerRequestSchema,
   RemoveNodeRequestSchema,
   UpdateAddressRequestSchema,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/admin_pb.js";
 import { errorDetail, factsOfResponse } from "../../protocol/connect-errors.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { isMember, isVoter } from "../../raft/runtime/membership/membership.js";

@@ -3,7 +3,7 @@
 import type { DescMethod } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { Watch } from "../../gen/etcd/rpc_pb.js";
-import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/raftnode/common_pb.js";
 import { errorDetail, factsOfResponse } from "../../protocol/connect-errors.js";
 import { type ErrorReason, isKnownReason } from "../../raft/runtime/outcomes.js";
 import { mapStreamErrors } from "../../util/stream-errors.js";

@@ -15,7 +15,7 @@ import {
   GrantLeaseRequestSchema,
   KeepLeaseRequestSchema,
   RevokeLeaseRequestSchema,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/kv_pb.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { durationMs, longMs, shortMs } from "../../protocol/long-duration.js";
 import { sortInSlices } from "../../util/sliced-sort.js";

@@ -14,7 +14,7 @@ import {
   GrantLeaseRequestSchema,
   KeepLeaseRequestSchema,
   RevokeLeaseRequestSchema,
-} from "../../gen/service_pb.js";
+} from "../../gen/raftnode/kv_pb.js";
 import { responseMemoryOf } from "../../rpc/memory/reservation.js";
 import { leaseHandlers } from "../kv/service/kv-lease-handlers.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";

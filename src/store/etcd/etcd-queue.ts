@@ -22,7 +22,7 @@ import {
   TxnRequestSchema,
   type TxnResponse,
 } from "../../gen/etcd/rpc_pb.js";
-import { type WatchEvent, WatchEvent_Kind } from "../../gen/service_pb.js";
+import { type WatchEvent, WatchEvent_Kind } from "../../gen/raftnode/kv_pb.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { type ResponseMemory, responseMemoryOf } from "../../rpc/memory/reservation.js";
 import { COMPARED } from "../kv/commands/kv-etcd-check.js";

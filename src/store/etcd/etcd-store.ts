@@ -26,7 +26,7 @@ import {
   type TxnResponse,
   TxnResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
-import { ReadConsistency } from "../../gen/service_pb.js";
+import { ReadConsistency } from "../../gen/raftnode/common_pb.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError, refuseIf } from "../../raft/runtime/errors.js";

@@ -11,7 +11,7 @@ import {
   type WatchResponse,
   WatchResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
-import { type WatchEvent, WatchEvent_Kind } from "../../gen/service_pb.js";
+import { type WatchEvent, WatchEvent_Kind } from "../../gen/raftnode/kv_pb.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import { sharedFieldEncoder, withEncoder } from "../../rpc/protocols/shared-encoding.js";
 import { ByteChain, coalesced } from "../../rpc/wire/byte-chain.js";

@@ -12,7 +12,7 @@ import {
   type WatchResponse,
   WatchResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
-import type { WatchResponse as Changes, WatchEvent } from "../../gen/service_pb.js";
+import type { WatchResponse as Changes, WatchEvent } from "../../gen/raftnode/kv_pb.js";
 import { maxOf } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";

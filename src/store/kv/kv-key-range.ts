@@ -2,7 +2,7 @@
 // of JavaScript strings differs beyond U+FFFF.
 
 import { isUtf8 } from "node:buffer";
-import type { KeyRange } from "../../gen/service_pb.js";
+import type { KeyRange } from "../../gen/raftnode/kv_pb.js";
 import { LIMITS } from "./kv-formats.js";
 import { keyBytes } from "./kv-key.js";
 import { type CommandLimits, keyProblem } from "./kv-limits.js";

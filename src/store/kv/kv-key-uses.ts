@@ -11,7 +11,7 @@ import {
 import * as election from "../../gen/etcd/election_pb.js";
 import * as lock from "../../gen/etcd/lock_pb.js";
 import * as etcd from "../../gen/etcd/rpc_pb.js";
-import * as own from "../../gen/service_pb.js";
+import * as own from "../../gen/raftnode/kv_pb.js";
 import type { KeyUse } from "../../server/services/access/key-limits.js";
 import { etcdSpan } from "./commands/kv-etcd-range.js";
 import { keyText } from "./kv-key.js";

@@ -1,7 +1,7 @@
 // Builds the store's records, and converts them to the messages of its services.
 
+import type { KeyValue } from "../../gen/raftnode/kv_pb.js";
 import type { KvRecord } from "../../gen/records/store_pb.js";
-import type { KeyValue } from "../../gen/service_pb.js";
 
 export interface KeyRecord {
   readonly key: string;

@@ -1,8 +1,8 @@
 // The replicated state: the versions of all keys, leases, users and sessions. It applies commands, and serves reads. The state
 // machine gives it a file; without one, everything stays in memory.
 
+import type { KeyValue } from "../../gen/raftnode/kv_pb.js";
 import type { KvRecord } from "../../gen/records/store_pb.js";
-import type { KeyValue } from "../../gen/service_pb.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Command } from "../../raft/runtime/ports/state-machine.js";

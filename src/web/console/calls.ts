@@ -2,15 +2,12 @@
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
-import {
-  AccessService,
-  ErrorDetail_Outcome,
-  ErrorDetailSchema,
-  KvService,
-  RaftAdminService,
-  RaftHostService,
-  RaftMetricsService,
-} from "../../gen/service_pb.js";
+import { AccessService } from "../../gen/raftnode/access_pb.js";
+import { RaftAdminService } from "../../gen/raftnode/admin_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/raftnode/common_pb.js";
+import { RaftHostService } from "../../gen/raftnode/host_pb.js";
+import { KvService } from "../../gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { showToken } from "./session.js";
 
 export const TIMEOUT_MS = 10_000;

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import type { RestoreOptions } from "../../../src/admin/backup/backups.js";
 import { BackupWriter } from "../../../src/admin/backup/file/backup-file.js";
-import { type SnapshotInfo, SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
+import { type SnapshotInfo, SnapshotInfoSchema } from "../../../src/gen/raftnode/admin_pb.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { crc32 } from "../../../src/util/checksum.js";
 import { allowCommand, applyAll, setCommand, snapshotBytes } from "../../store/kv/support.js";

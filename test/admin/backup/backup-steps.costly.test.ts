@@ -24,8 +24,8 @@ import {
 } from "../../../src/admin/backup/backups.js";
 import type { BackupProgress } from "../../../src/admin/backup/state-format.js";
 import { PlacementError } from "../../../src/client/error.js";
+import { MetricsResponseSchema } from "../../../src/gen/raftnode/metrics_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
-import { MetricsResponseSchema } from "../../../src/gen/service_pb.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";

@@ -3,7 +3,8 @@
 import { create } from "@bufbuild/protobuf";
 import type { BackupClient } from "../../../src/admin/backup/backups.js";
 import { BackupFile } from "../../../src/admin/backup/file/backup-file.js";
-import { MetricsResponseSchema, type SnapshotInfo } from "../../../src/gen/service_pb.js";
+import type { SnapshotInfo } from "../../../src/gen/raftnode/admin_pb.js";
+import { MetricsResponseSchema } from "../../../src/gen/raftnode/metrics_pb.js";
 import type { SnapshotPart } from "../../../src/store/client/snapshot.js";
 import { KEYS, TERM } from "./backup-files.js";
 

@@ -5,7 +5,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
-import { MetricsResponseSchema, Role } from "../../../src/gen/service_pb.js";
+import { MetricsResponseSchema, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { at, members, response, silent } from "../../cli/doctor/responses.js";
 import { propertyRuns } from "../../support/property.js";
 

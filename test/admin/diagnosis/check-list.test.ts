@@ -5,7 +5,11 @@ import { expect, test } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import type { Finding } from "../../../src/admin/diagnosis/finding.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
-import { MetricsResponseSchema, type PeerProgressSchema, Role } from "../../../src/gen/service_pb.js";
+import {
+  MetricsResponseSchema,
+  type PeerProgressSchema,
+  Role,
+} from "../../../src/gen/raftnode/metrics_pb.js";
 
 const ALL = ["h:1", "h:2", "h:3"];
 const SHORT = ["h:1", "H:2"];

@@ -10,7 +10,7 @@ import {
   ProcessDirectorySchema,
   ProcessReportSchema,
   ProcessState,
-} from "../../../src/gen/service_pb.js";
+} from "../../../src/gen/raftnode/host_pb.js";
 
 function expectFindings(facts: HostFacts, expected: readonly RegExp[]): void {
   const found = checkPlacement(facts).map(({ says, advice }) => `${says}: ${advice}`);

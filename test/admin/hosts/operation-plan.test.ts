@@ -12,7 +12,7 @@ import {
   ProcessDirectorySchema,
   ProcessReportSchema,
   ProcessState,
-} from "../../../src/gen/service_pb.js";
+} from "../../../src/gen/raftnode/host_pb.js";
 
 interface Situation {
   readonly group?: bigint;

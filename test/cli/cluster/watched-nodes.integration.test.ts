@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { LocalCluster, watchCluster } from "../../../src/cli/cluster/local-cluster.js";
-import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { soon } from "../../store/memory-node.js";
 import { inTime } from "../../support/simulated-time.js";

@@ -4,7 +4,7 @@ import { Code, ConnectError, createRouterTransport, type ServiceImpl } from "@co
 import { expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { PlacementError } from "../../../src/client/error.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { PlacementClient } from "../../../src/store/client/client.js";
 import { inTime } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";

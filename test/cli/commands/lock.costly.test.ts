@@ -6,7 +6,7 @@ import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { PlacementError } from "../../../src/client/error.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { PlacementClient } from "../../../src/store/client/client.js";
 import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";

@@ -2,7 +2,7 @@
 
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { inTime } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";

@@ -21,7 +21,7 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { withClient, withDialer } from "../../../src/cli/client-session.js";
 import { Auth } from "../../../src/gen/etcd/rpc_pb.js";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { createToken, parseTokens, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";

@@ -5,7 +5,7 @@ import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
-import { KvService, WatchEvent_Kind } from "../../../src/gen/service_pb.js";
+import { KvService, WatchEvent_Kind } from "../../../src/gen/raftnode/kv_pb.js";
 import { toConnectError } from "../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";

@@ -4,13 +4,10 @@ import { existsSync } from "node:fs";
 import { dirname } from "node:path";
 import { Code, ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { onTestFinished, vi } from "vitest";
-import {
-  KvService,
-  RaftAdminService,
-  RaftMetricsService,
-  ReadConsistency,
-  Role,
-} from "../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
+import { ReadConsistency } from "../../../src/gen/raftnode/common_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { delay } from "../../../src/util/delay.js";
 import { systemClock } from "../../../src/util/system-clock.js";
 import { callInMemory } from "../called-nodes.js";

@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
-import { AddressListSchema, Role } from "../../../src/gen/service_pb.js";
+import { AddressListSchema, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { at, type Facts, HEALTHY, members, response, silent } from "./responses.js";
 
 describe("the advice fits the cause", () => {

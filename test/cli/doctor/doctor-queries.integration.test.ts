@@ -13,7 +13,7 @@ import { getPage } from "../../../src/cli/doctor/get-page.js";
 import { noResponse } from "../../../src/cli/doctor/no-response.js";
 import { printFindings } from "../../../src/cli/doctor/print-findings.js";
 import { queryNodes } from "../../../src/cli/doctor/query-nodes.js";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { freePorts } from "../../support/ports.js";
 import { inSimulatedTime, inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";

@@ -12,15 +12,13 @@ import type { Finding } from "../../../src/admin/diagnosis/finding.js";
 import { viewsOf } from "../../../src/admin/diagnosis/group-view.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
+import { GroupReportSchema, GroupState, ProcessReportSchema } from "../../../src/gen/raftnode/host_pb.js";
 import {
   AddressListSchema,
-  GroupReportSchema,
-  GroupState,
   NodeIdentitySchema,
-  ProcessReportSchema,
   Role,
   StateAgreementSchema,
-} from "../../../src/gen/service_pb.js";
+} from "../../../src/gen/raftnode/metrics_pb.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";
 import { freePorts } from "../../support/ports.js";

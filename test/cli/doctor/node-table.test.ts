@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { type NodeResponse, nodeJson, nodeLine, nodeTable } from "../../../src/cli/doctor/node-table.js";
-import { MetricsResponseSchema, Role } from "../../../src/gen/service_pb.js";
+import { MetricsResponseSchema, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 
 const ALONE: NodeResponse = {
   endpoint: "h:1",

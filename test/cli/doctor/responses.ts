@@ -2,7 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
-import { type MetricsResponse, MetricsResponseSchema, Role } from "../../../src/gen/service_pb.js";
+import { type MetricsResponse, MetricsResponseSchema, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 
 export interface Facts
   extends Omit<Partial<MetricsResponse>, "$typeName" | "$unknown" | "membership" | "peers"> {

@@ -5,7 +5,8 @@ import { expect, test } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import { checkGroups } from "../../../src/admin/diagnosis/check-groups.js";
 import { lookTwiceIfBehind, type Responses } from "../../../src/cli/doctor/second-look.js";
-import { GroupReportSchema, GroupState, MetricsResponseSchema } from "../../../src/gen/service_pb.js";
+import { GroupReportSchema, GroupState } from "../../../src/gen/raftnode/host_pb.js";
+import { MetricsResponseSchema } from "../../../src/gen/raftnode/metrics_pb.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 /** The commit index, and the applied index of node 2. Node 1 leads, and has applied everything. */

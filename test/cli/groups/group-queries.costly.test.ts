@@ -5,12 +5,8 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { queryHost } from "../../../src/cli/groups/query-host.js";
-import {
-  GroupState,
-  type ProcessReportSchema,
-  RaftHostService,
-  RaftMetricsService,
-} from "../../../src/gen/service_pb.js";
+import { GroupState, type ProcessReportSchema, RaftHostService } from "../../../src/gen/raftnode/host_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";

@@ -8,12 +8,11 @@ import type { HostFacts } from "../../../src/admin/diagnosis/group-view.js";
 import { hostJson, hostTable } from "../../../src/cli/groups/show-host.js";
 import {
   GroupState,
-  MetricsResponseSchema,
   ProcessDirectorySchema,
   ProcessReportSchema,
   ProcessState,
-  StateAgreementSchema,
-} from "../../../src/gen/service_pb.js";
+} from "../../../src/gen/raftnode/host_pb.js";
+import { MetricsResponseSchema, StateAgreementSchema } from "../../../src/gen/raftnode/metrics_pb.js";
 import { complaintsOf, expectKnownCommands } from "../advice.js";
 import { type Facts, facts, NODES, type Said } from "./host-facts.js";
 

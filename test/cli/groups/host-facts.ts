@@ -6,10 +6,10 @@ import {
   type GroupReport,
   GroupReportSchema,
   GroupState,
-  MetricsResponseSchema,
   type ProcessReport,
   ProcessReportSchema,
-} from "../../../src/gen/service_pb.js";
+} from "../../../src/gen/raftnode/host_pb.js";
+import { MetricsResponseSchema } from "../../../src/gen/raftnode/metrics_pb.js";
 
 export const NODES = [1n, 2n, 3n];
 

@@ -2,12 +2,9 @@
 
 import { Code, ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import {
-  GroupState,
-  RaftAdminService,
-  RaftHostService,
-  RaftMetricsService,
-} from "../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
+import { GroupState, RaftHostService } from "../../../src/gen/raftnode/host_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { NO_LEADER, toConnectError } from "../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { inTime } from "../../support/simulated-time.js";

@@ -5,7 +5,7 @@ import { cpSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { ProcessState } from "../../../src/gen/service_pb.js";
+import { ProcessState } from "../../../src/gen/raftnode/host_pb.js";
 import { DataLossDetected } from "../../../src/raft/runtime/errors.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { openDirectoryFile } from "../../../src/server/host/directory/directory.js";

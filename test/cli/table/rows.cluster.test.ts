@@ -11,7 +11,7 @@ import { DatabaseEngine } from "../../../src/database/engine/database-engine.js"
 import { parseBatch } from "../../../src/database/engine/operator/parse-batch.js";
 import { encodeCommand } from "../../../src/database/ledger/entry-format.js";
 import { encodeKey, type TableKey } from "../../../src/database/tables/table-keys.js";
-import { TableService, WriteRowsRequestSchema } from "../../../src/gen/service_pb.js";
+import { TableService, WriteRowsRequestSchema } from "../../../src/gen/raftnode/tables_pb.js";
 import { defineDatabase, type Machine, type MachineGroup, table } from "../../../src/index.js";
 import { DATABASE_VERSION } from "../../../src/protocol/machine-version.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";

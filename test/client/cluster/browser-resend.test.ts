@@ -7,7 +7,8 @@ import { FailoverTransport } from "../../../src/client/cluster/failover-transpor
 import { DatabaseCalls } from "../../../src/database/client/database-calls.js";
 import { encodeValue } from "../../../src/database/protocol/values/plain-data.js";
 import { notExposed, sessionExpired } from "../../../src/database/server/exposed/remote-output.js";
-import { DatabaseService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { errorDetail, statedOutcome } from "../../../src/protocol/connect-errors.js";
 import { markAsNotStarted } from "../../../src/protocol/retry-safety.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";

@@ -14,7 +14,7 @@ import {
   rejectionOf,
   resumeStream,
 } from "../../../src/client.js";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { commandOptions, RaftNodeError } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";

@@ -6,7 +6,8 @@ import { FailoverTransport } from "../../../src/client/cluster/failover-transpor
 import { DatabaseCalls } from "../../../src/database/client/database-calls.js";
 import { encodeValue } from "../../../src/database/protocol/values/plain-data.js";
 import { handlerFailed } from "../../../src/database/server/exposed/remote-output.js";
-import { DatabaseService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
 import { LOST } from "../scripted-nodes.js";
 

@@ -4,7 +4,8 @@ import { Code, ConnectError, createRouterTransport, type Interceptor } from "@co
 import { expect, onTestFinished, test } from "vitest";
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
 import { DatabaseCalls } from "../../../src/database/client/database-calls.js";
-import { DatabaseService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
 import { failsWith } from "../scripted-nodes.js";
 

@@ -9,7 +9,8 @@ import { assert, describe, expect, expectTypeOf, onTestFinished, test, vi } from
 import { z } from "zod";
 import { ChangesCompacted, CommandFailed, clusterTransport, RaftNodeError } from "../../../src/client.js";
 import { decodeValue } from "../../../src/database/protocol/values/plain-data.js";
-import { DatabaseService, ReadConsistency } from "../../../src/gen/service_pb.js";
+import { ReadConsistency } from "../../../src/gen/raftnode/common_pb.js";
+import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
 import type { Replica } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { unknownGroup } from "../../../src/raft/transport/group-routing.js";

@@ -11,7 +11,7 @@ import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { clusterBody } from "../../../src/cli/table/export/sources.js";
 import { PlacementError } from "../../../src/client/error.js";
 import { connectDatabase } from "../../../src/client.js";
-import { SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
+import { SnapshotInfoSchema } from "../../../src/gen/raftnode/admin_pb.js";
 import type { ExposeConfig } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { fakeClient, LEADER } from "../../admin/backup/fake-client.js";

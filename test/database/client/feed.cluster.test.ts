@@ -4,7 +4,7 @@ import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { connectDatabase as connectPage } from "../../../src/browser.js";
-import { DatabaseService } from "../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
 import { NO_LEADER, toConnectError } from "../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";

@@ -9,11 +9,8 @@ import { encodeValue } from "../../../src/database/protocol/values/plain-data.js
 import { exposedChanges, type FeedSource } from "../../../src/database/server/exposed/exposed-feed.js";
 import { checkExposure } from "../../../src/database/server/exposed/exposure.js";
 import { type FeedResponse, SharedResponses } from "../../../src/database/server/exposed/shared-responses.js";
-import {
-  DatabaseChangesRequestSchema,
-  DatabaseService,
-  RaftMetricsService,
-} from "../../../src/gen/service_pb.js";
+import { DatabaseChangesRequestSchema, DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { delay } from "../../../src/util/delay.js";
 import { systemClock } from "../../../src/util/system-clock.js";
 import { ProgressTimes } from "../../support/progress-times.js";

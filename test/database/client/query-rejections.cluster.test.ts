@@ -4,7 +4,7 @@ import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { assert, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { connectDatabase, errorDetail, rejectionOf } from "../../../src/client.js";
-import { DatabaseService } from "../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
 import { CommandRejected, defineDatabase, defineMachine, reject, table } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { testCluster } from "../../../src/testing.js";

@@ -14,7 +14,7 @@ import { remoteDatabase } from "../../../src/database/client/remote-database.js"
 import { ViewStreams } from "../../../src/database/replica/view-streams.js";
 import { databaseRoutes } from "../../../src/database/server/exposed/database-service.js";
 import { checkExposure } from "../../../src/database/server/exposed/exposure.js";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import type { ExposeConfig, Machine } from "../../../src/index.js";
 import type { Forwarding } from "../../../src/raft/routing/leader-router.js";
 import { LocalClient } from "../../../src/raft/routing/local-client.js";

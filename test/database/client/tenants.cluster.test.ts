@@ -9,7 +9,7 @@ import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect
 import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import { expose, machine } from "../../../examples/database/tenants.js";
 import { connectDatabase } from "../../../src/client.js";
-import { DatabaseService } from "../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { collect } from "../../support/iteration.js";
 import { startCluster } from "../../support/nodes.js";

@@ -4,7 +4,10 @@ import { isMessage } from "@bufbuild/protobuf";
 import type { Interceptor } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { rowsFromText } from "../../../src/database/protocol/views/view-stream.js";
-import { type DatabaseViewResponse, DatabaseViewResponseSchema } from "../../../src/gen/service_pb.js";
+import {
+  type DatabaseViewResponse,
+  DatabaseViewResponseSchema,
+} from "../../../src/gen/raftnode/database_pb.js";
 import { Random } from "../../../src/testing/time/random.js";
 import { delay } from "../../../src/util/delay.js";
 import { systemClock } from "../../../src/util/system-clock.js";

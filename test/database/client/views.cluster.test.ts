@@ -8,7 +8,7 @@ import { Code, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../../src/admin/backup/backups.js";
-import { DatabaseService, DatabaseViewResponseSchema } from "../../../src/gen/service_pb.js";
+import { DatabaseService, DatabaseViewResponseSchema } from "../../../src/gen/raftnode/database_pb.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { transportTo } from "../../support/calls.js";

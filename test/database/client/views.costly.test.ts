@@ -4,7 +4,7 @@ import { inspect } from "node:util";
 import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
-import { DatabaseService } from "../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
 import {
   type Authorization,
   defineDatabase,

@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { PlacementService, type WatchResponse } from "../../../examples/placement-center/gen/placement_pb.js";
 import type { machine } from "../../../examples/placement-center/machine.js";
 import { connectDatabase, resumeStream } from "../../../src/client.js";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { freePorts } from "../../support/ports.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";

@@ -62,9 +62,13 @@ export function run(
 
 export function runBroker(language: Language, folder: string, env: NodeJS.ProcessEnv): TestProcess {
   if (language === "TypeScript") return run(folder, ["broker.mjs"], env);
-  if (!existsSync(join(folder, "service_pb2.py"))) {
+  if (!existsSync(join(folder, "raftnode"))) {
     const flags = ["-Inode_modules/raft-node/proto", "--python_out=.", "--grpc_python_out=."];
-    execFileSync(EXAMPLE_PYTHON, ["-m", "grpc_tools.protoc", ...flags, "service.proto"], { cwd: folder });
+    execFileSync(
+      EXAMPLE_PYTHON,
+      ["-m", "grpc_tools.protoc", ...flags, "raftnode/database.proto", "raftnode/common.proto"],
+      { cwd: folder },
+    );
   }
   const file = join(PROJECT_ROOT, "examples/placement-center/broker.py");
   return run(folder, [file], { ...env, PYTHONPATH: folder }, EXAMPLE_PYTHON);

@@ -5,14 +5,17 @@ import { type ClientHttp2Session, connect as connectHttp2 } from "node:http2";
 import { gzipSync } from "node:zlib";
 import type { DescMessage, DescMethod } from "@bufbuild/protobuf";
 import { ConfChangeV2Schema, MessageSchema } from "../../../src/gen/eraftpb_pb.js";
+import { AccessService } from "../../../src/gen/raftnode/access_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
+import { RaftClientService } from "../../../src/gen/raftnode/client_pb.js";
+import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
+import { RaftDiscoveryService } from "../../../src/gen/raftnode/discovery_pb.js";
+import { RaftHostService } from "../../../src/gen/raftnode/host_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
+import { TableService } from "../../../src/gen/raftnode/tables_pb.js";
 import { MembershipContextSchema, SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
-import {
-  CallService,
-  file_service,
-  KvService,
-  PlacementCenterService,
-  RaftClientService,
-} from "../../../src/gen/service_pb.js";
+import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { rolesFor } from "../../../src/server/services/access/access-policy.js";
 import { NO_LOCAL_TOKEN } from "../../../src/server/services/access/access-tokens.js";
 import type { Random } from "../../../src/testing/time/random.js";
@@ -23,9 +26,18 @@ import { anyMessage, anyString, anyUint64, type Grammar, randomBytes } from "./h
 import { CLUSTER_ID, NODE_ID, type Target } from "./target.js";
 
 /** The methods of all services except CallService, which has its own fuzzers. */
-export const METHODS: readonly DescMethod[] = file_service.services
-  .filter((service) => service !== CallService)
-  .flatMap((service) => service.methods);
+export const METHODS: readonly DescMethod[] = [
+  PlacementCenterService,
+  KvService,
+  RaftClientService,
+  DatabaseService,
+  RaftAdminService,
+  TableService,
+  RaftDiscoveryService,
+  AccessService,
+  RaftHostService,
+  RaftMetricsService,
+].flatMap((service) => service.methods);
 const PEER_METHODS: readonly DescMethod[] = PlacementCenterService.methods;
 export const CALL_MS = 1_500;
 /** Enough for the longest refusal, whose status comes before its details. */

@@ -3,7 +3,7 @@
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { fromBinary } from "@bufbuild/protobuf";
-import { ExchangeResponseSchema } from "../../../src/gen/service_pb.js";
+import { ExchangeResponseSchema } from "../../../src/gen/raftnode/calls_pb.js";
 import {
   EXCHANGE_PATH,
   encodeRequest,

@@ -5,7 +5,8 @@ import { fromBinary } from "@bufbuild/protobuf";
 import { type Client, ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { PlacementError } from "../../../src/client/error.js";
-import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import type { PlacementClient } from "../../../src/store/client/client.js";
 import type { Record } from "./record.js";
 

@@ -4,7 +4,7 @@
 import { setMaxListeners } from "node:events";
 import { mkdirSync, readFileSync } from "node:fs";
 import { createClient } from "@connectrpc/connect";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { PlacementClient } from "../../../src/store/client/client.js";
 import { Random } from "../../../src/testing/time/random.js";

@@ -1,7 +1,7 @@
 // The clients of the key-value store: registers through three APIs, accounts, locks and watches.
 
 import { createClient } from "@connectrpc/connect";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { PlacementClient } from "../../../src/store/client/client.js";
 import type { Random } from "../../../src/testing/time/random.js";

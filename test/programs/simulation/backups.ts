@@ -3,8 +3,8 @@
 
 import { type RestoredMember, withRestoredLog } from "../../../src/admin/backup/file/restore-backup.js";
 import { storeFormat } from "../../../src/admin/backup/store-format.js";
+import type { SnapshotInfo } from "../../../src/gen/raftnode/admin_pb.js";
 import type { KvStoreState } from "../../../src/gen/records/store_pb.js";
-import type { SnapshotInfo } from "../../../src/gen/service_pb.js";
 import { SnapshotDownloads } from "../../../src/server/services/snapshot-download.js";
 import { readSnapshot } from "../../../src/store/kv/disk/kv-snapshot-format.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";

@@ -1,8 +1,8 @@
 // Clients that read, write, delete and compare-and-set through nodes that come and go, and record the results.
 
 import { create } from "@bufbuild/protobuf";
+import { type WriteId, WriteIdSchema } from "../../../src/gen/raftnode/common_pb.js";
 import { SessionProblem } from "../../../src/gen/records/store_pb.js";
-import { type WriteId, WriteIdSchema } from "../../../src/gen/service_pb.js";
 import { decodeResult } from "../../../src/store/kv/commands/kv-command.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Scheduler } from "../../../src/testing/time/scheduler.js";

@@ -2,7 +2,7 @@
 // client does. They check that a key exists while its lease is alive, and that the lock has one holder.
 
 import { create } from "@bufbuild/protobuf";
-import { RangeRequestSchema } from "../../../src/gen/service_pb.js";
+import { RangeRequestSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { encodeGrantLease, encodeRevokeLease, encodeSet } from "../../../src/store/kv/commands/kv-command.js";
 import type { KvWriter } from "../../../src/store/kv/kv-writer.js";
 import type { Random } from "../../../src/testing/time/random.js";

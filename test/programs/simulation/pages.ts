@@ -2,7 +2,7 @@
 // from the same state.
 
 import { create } from "@bufbuild/protobuf";
-import { type KeyValue, RangeRequestSchema } from "../../../src/gen/service_pb.js";
+import { type KeyValue, RangeRequestSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { readRange } from "../../store/kv/read-at-once.js";
 import { type CallWorld, callHost } from "./calls.js";

@@ -2,13 +2,13 @@
 // write together.
 
 import { create } from "@bufbuild/protobuf";
-import type { KvRecord, KvResult } from "../../../src/gen/records/store_pb.js";
+import type { WriteId } from "../../../src/gen/raftnode/common_pb.js";
 import {
   Compare_Relation,
   DeleteRangeRequestSchema,
   TxnRequestSchema,
-  type WriteId,
-} from "../../../src/gen/service_pb.js";
+} from "../../../src/gen/raftnode/kv_pb.js";
+import type { KvRecord, KvResult } from "../../../src/gen/records/store_pb.js";
 import {
   encodeDelete,
   encodeDeleteRange,

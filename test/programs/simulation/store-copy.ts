@@ -2,7 +2,7 @@
 // changes, exactly once and in order, and that no read is older than a change already delivered.
 
 import { create } from "@bufbuild/protobuf";
-import { type KeyValue, RangeRequestSchema, WatchEvent_Kind } from "../../../src/gen/service_pb.js";
+import { type KeyValue, RangeRequestSchema, WatchEvent_Kind } from "../../../src/gen/raftnode/kv_pb.js";
 import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { readRange } from "../../store/kv/read-at-once.js";
 

@@ -5,7 +5,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
-import { WriteIdSchema } from "../../../src/gen/service_pb.js";
+import { WriteIdSchema } from "../../../src/gen/raftnode/common_pb.js";
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
 import { encodeGrantLease, encodeSet } from "../../../src/store/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";

@@ -6,7 +6,7 @@ import type { Writable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-connect";
 import { describe, expect, test } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { connectionOfRequest } from "../../../src/rpc/adapters/pages.js";
 import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
 import { CALLER, inMemoryNode, textOf } from "../calls/in-memory-node.js";

@@ -3,7 +3,7 @@
 import { getEventListeners } from "node:events";
 import { Code, ConnectError, createContextKey } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { CallContext, type CallContextInit } from "../../../src/rpc/calls/call-context.js";
 import { connectionOf } from "../../../src/rpc/connection.js";
 import { MAX_31_BITS } from "../../../src/rpc/limits.js";

@@ -3,7 +3,7 @@
 import { connect } from "node:http2";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import {

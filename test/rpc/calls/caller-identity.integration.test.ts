@@ -3,7 +3,7 @@
 import { connect } from "node:http2";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { GuardInput } from "../../../src/rpc/calls/call-guard.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";

@@ -5,7 +5,7 @@ import { constants } from "node:http2";
 import { setTimeout } from "node:timers/promises";
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import type { Admission } from "../../../src/rpc/calls/call-guard.js";
 import { connectionKey } from "../../../src/rpc/connection.js";
 import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";

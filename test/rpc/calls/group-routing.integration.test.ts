@@ -9,7 +9,8 @@ import {
 } from "@connectrpc/connect-node";
 import * as fc from "fast-check";
 import { describe, expect, it, onTestFinished } from "vitest";
-import { KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import type { GroupId } from "../../../src/raft/core/types.js";
 import { selectByGroup } from "../../../src/raft/transport/group-routing.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";

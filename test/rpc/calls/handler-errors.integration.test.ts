@@ -9,7 +9,8 @@ import {
   createGrpcWebTransport,
 } from "@connectrpc/connect-node";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";

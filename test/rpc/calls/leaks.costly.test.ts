@@ -3,7 +3,7 @@
 import { getEventListeners } from "node:events";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { afterAll, expect, onTestFinished, test } from "vitest";
-import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import { GetRequestSchema, KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import type { PeerInbox } from "../../../src/raft/runtime/ports/transport.js";
 import { selectByGroup } from "../../../src/raft/transport/group-routing.js";
 import { listenHttp1 } from "../../../src/raft/transport/listeners.js";

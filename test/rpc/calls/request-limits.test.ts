@@ -4,7 +4,7 @@ import { gzipSync } from "node:zlib";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { KV } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { type CallGuard, UNAUTHENTICATED } from "../../../src/rpc/calls/call-guard.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { framed } from "../../../src/rpc/wire/message-frames.js";

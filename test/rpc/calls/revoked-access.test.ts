@@ -4,7 +4,9 @@
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { expect, test } from "vitest";
-import { CallService, KvService, PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { CallService } from "../../../src/gen/raftnode/calls_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import type { Admission } from "../../../src/rpc/calls/call-guard.js";
 import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
 import { gate } from "../../support/gate.js";

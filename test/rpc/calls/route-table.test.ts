@@ -5,7 +5,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter, type Interceptor } from "@connectrpc/connect";
 import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
 import { describe, expect, test, vi } from "vitest";
-import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import { GetRequestSchema, KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
 import type { Routes } from "../../../src/rpc/calls/routing.js";
 import { PROTOCOLS } from "../support/protocols.js";

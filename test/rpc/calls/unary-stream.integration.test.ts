@@ -9,13 +9,9 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { beforeAll, describe, expect, it } from "vitest";
-import {
-  ErrorDetailSchema,
-  GetRequestSchema,
-  KvService,
-  RaftMetricsService,
-  WatchRequestSchema,
-} from "../../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { GetRequestSchema, KvService, WatchRequestSchema } from "../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { framed } from "../../../src/rpc/wire/message-frames.js";

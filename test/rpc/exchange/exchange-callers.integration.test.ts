@@ -3,7 +3,8 @@
 import { getEventListeners } from "node:events";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";

@@ -4,7 +4,7 @@ import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { ExchangeRequestSchema, ExchangeResponseSchema } from "../../../src/gen/service_pb.js";
+import { ExchangeRequestSchema, ExchangeResponseSchema } from "../../../src/gen/raftnode/calls_pb.js";
 import {
   encodeRequest,
   encodeResponse,

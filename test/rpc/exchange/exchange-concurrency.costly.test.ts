@@ -3,12 +3,8 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import {
-  ExchangeResponseSchema,
-  GetRequestSchema,
-  KvService,
-  SetRequestSchema,
-} from "../../../src/gen/service_pb.js";
+import { ExchangeResponseSchema } from "../../../src/gen/raftnode/calls_pb.js";
+import { GetRequestSchema, KvService, SetRequestSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { buildRouting } from "../../../src/rpc/calls/routing.js";
 import { connectionOf } from "../../../src/rpc/connection.js";
 import { Exchange } from "../../../src/rpc/exchange/exchange.js";

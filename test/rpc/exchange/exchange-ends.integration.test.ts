@@ -7,7 +7,7 @@ import { type AddressInfo, createServer as createTcpServer, type Socket } from "
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { expect, onTestFinished, test } from "vitest";
 import { failureOf } from "../../../src/client/error.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";

@@ -1,7 +1,7 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import { onTestFinished } from "vitest";
-import { GetRequestSchema, GetResponseSchema, KvService } from "../../../src/gen/service_pb.js";
+import { GetRequestSchema, GetResponseSchema, KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
 import type { ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";

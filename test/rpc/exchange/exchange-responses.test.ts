@@ -5,7 +5,8 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { endStreamFromJson } from "@connectrpc/connect/protocol-connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { ExchangeResponseSchema, GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import { ExchangeResponseSchema } from "../../../src/gen/raftnode/calls_pb.js";
+import { GetRequestSchema, KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import {
   EXCHANGE_PATH,
   encodeRequest,

@@ -3,7 +3,7 @@
 import { getEventListeners, once } from "node:events";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, it, test } from "vitest";
-import { ErrorDetailSchema } from "../../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
 import type { ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
 import { ExchangeBySize } from "../../../src/rpc/exchange/exchange-by-size.js";

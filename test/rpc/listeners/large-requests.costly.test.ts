@@ -5,7 +5,7 @@ import { request } from "node:http";
 import { setImmediate } from "node:timers/promises";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
-import { KvService, SetRequestSchema } from "../../../src/gen/service_pb.js";
+import { KvService, SetRequestSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { listenHttp1 } from "../../../src/raft/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
 

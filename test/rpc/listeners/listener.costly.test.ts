@@ -5,7 +5,7 @@ import { connect as connectHttp2 } from "node:http2";
 import { connect, createServer, type Socket } from "node:net";
 import { Code } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { DEFAULT_RPC_LIMITS, MAX_31_BITS } from "../../../src/rpc/limits.js";
 import { callServices, closeServer } from "../../../src/rpc/listeners/listener.js";

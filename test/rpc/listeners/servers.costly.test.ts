@@ -9,7 +9,7 @@ import type { Readable, Writable } from "node:stream";
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { NodeHandler } from "../../../src/rpc/calls/node-handler.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";

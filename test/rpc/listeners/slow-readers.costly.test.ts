@@ -7,7 +7,7 @@ import type { Writable } from "node:stream";
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { describe, expect, it, onTestFinished } from "vitest";
-import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import { GetRequestSchema, KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { onLoopback } from "../support/loopback.js";

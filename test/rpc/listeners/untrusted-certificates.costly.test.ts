@@ -7,7 +7,7 @@ import { connect as connectTls } from "node:tls";
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { type Connection, connectionKey } from "../../../src/rpc/connection.js";
 import type { Http1Listener } from "../../../src/rpc/listeners/http1-server.js";

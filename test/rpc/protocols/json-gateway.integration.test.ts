@@ -6,7 +6,7 @@ import { StructSchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { type InMemoryNodeOptions, inMemoryNode, settle } from "../calls/in-memory-node.js";
 import { onLoopback } from "../support/loopback.js";

@@ -5,7 +5,7 @@ import { constants, createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { Code, createClient, createContextValues } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { NEEDS_RESPONSE_HEADERS } from "../../../src/rpc/dialing/peer-dialer.js";
 import { Topics } from "../../server/services/own-service.js";

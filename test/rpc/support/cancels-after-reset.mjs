@@ -4,7 +4,8 @@
 import { once } from "node:events";
 import { createServer } from "node:http2";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
-import { CallService, KvService } from "../../../dist/gen/service_pb.js";
+import { CallService } from "../../../dist/gen/raftnode/calls_pb.js";
+import { KvService } from "../../../dist/gen/raftnode/kv_pb.js";
 import { ConnectDialer } from "../../../dist/protocol/connect-dialer.js";
 
 const server = createServer({ settings: { initialWindowSize: 100 } });

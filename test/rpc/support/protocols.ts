@@ -7,7 +7,7 @@ import { request as sendSecurely } from "node:https";
 import type { Readable, Writable } from "node:stream";
 import type { DescMethod } from "@bufbuild/protobuf";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { framed } from "../../../src/rpc/wire/message-frames.js";
 import type { Identity } from "../../raft/transport/support/certificates.js";

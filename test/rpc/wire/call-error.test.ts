@@ -3,7 +3,8 @@
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { CallErrorSchema, ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { CallErrorSchema } from "../../../src/gen/service_pb.js";
 import { isUnknownGroup, unknownGroup } from "../../../src/raft/transport/group-routing.js";
 import { callErrorOf, connectErrorOf } from "../../../src/rpc/wire/call-error.js";
 

@@ -13,7 +13,7 @@ import {
 } from "@connectrpc/connect-node";
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { GetRequestSchema, KvService, WatchRequestSchema } from "../../../src/gen/service_pb.js";
+import { GetRequestSchema, KvService, WatchRequestSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { FRAME_PREFIX_BYTES, framed } from "../../../src/rpc/wire/message-frames.js";

@@ -9,7 +9,7 @@ import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import { defineDatabase } from "../../../src/database/engine/define-database.js";
 import { table } from "../../../src/database/tables/table-definition.js";
-import { RaftDiscoveryService } from "../../../src/gen/service_pb.js";
+import { RaftDiscoveryService } from "../../../src/gen/raftnode/discovery_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { CLUSTER_HEADER } from "../../../src/raft/transport/headers.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";

@@ -2,7 +2,7 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { type NodeDescription, NodeDescriptionSchema } from "../../../src/gen/service_pb.js";
+import { type NodeDescription, NodeDescriptionSchema } from "../../../src/gen/raftnode/discovery_pb.js";
 import { DEFAULT_TICK_INTERVAL_MS } from "../../../src/raft/runtime/options.js";
 import type { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import type { Discovery } from "../../../src/server/discovery/discovery.js";

@@ -6,7 +6,7 @@ import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { clusterTransport, connectDatabase, PlacementClient } from "../../../src/client.js";
 import type { LeaderContext } from "../../../src/database/index.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { defineDatabase, table } from "../../../src/index.js";
 import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
 import { startCluster } from "../../support/nodes.js";

@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftAdminService } from "../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
 import { NodeRemoved } from "../../../src/raft/runtime/errors.js";
 import { refusalOf, transportTo } from "../../support/calls.js";
 import type { TestAddress } from "../../support/nodes.js";

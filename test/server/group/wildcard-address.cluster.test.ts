@@ -6,12 +6,8 @@ import { expect, test, vi } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import { checkGroups } from "../../../src/admin/diagnosis/check-groups.js";
 import type { Finding } from "../../../src/admin/diagnosis/finding.js";
-import {
-  GroupReportSchema,
-  MetricsResponseSchema,
-  ProcessReportSchema,
-  Role,
-} from "../../../src/gen/service_pb.js";
+import { GroupReportSchema, ProcessReportSchema } from "../../../src/gen/raftnode/host_pb.js";
+import { MetricsResponseSchema, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { ANY_PORT, startHost, startWords } from "../../support/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { GroupDeletionSchema } from "../../../src/gen/service_pb.js";
+import { GroupDeletionSchema } from "../../../src/gen/raftnode/host_pb.js";
 import { deletedGroups } from "../../../src/protocol/host-reports.js";
 import { mergeDeletions } from "../../../src/server/host/directory/entries.js";
 import { GroupDeletions } from "../../../src/server/host/group-deletions.js";

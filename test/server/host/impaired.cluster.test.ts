@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, test, vi } from "vitest";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import type { RaftHost } from "../../../src/start/raft-host.js";

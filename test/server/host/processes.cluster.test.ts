@@ -5,12 +5,10 @@ import { readFileSync } from "node:fs";
 import type { DescMethod, DescMethodStreaming, DescMethodUnary } from "@bufbuild/protobuf";
 import { createClient, type Transport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import {
-  AccessService,
-  RaftAdminService,
-  RaftHostService,
-  RaftMetricsService,
-} from "../../../src/gen/service_pb.js";
+import { AccessService } from "../../../src/gen/raftnode/access_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
+import { RaftHostService } from "../../../src/gen/raftnode/host_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { defineDatabase, type MachineGroup, table } from "../../../src/index.js";
 import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";

@@ -3,7 +3,7 @@
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { AccessService } from "../../../src/gen/service_pb.js";
+import { AccessService } from "../../../src/gen/raftnode/access_pb.js";
 import type { ConsoleMode } from "../../../src/server/http/console-files.js";
 import { TestCluster } from "../../store/cluster.js";
 

@@ -3,7 +3,7 @@
 
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { NodeMetrics } from "../../../src/raft/runtime/metrics.js";
 import type { NodeRole, NodeStatus } from "../../../src/raft/runtime/status/status.js";
 import { ReceivedMetrics } from "../../../src/raft/transport/transport-metrics.js";

@@ -3,7 +3,8 @@
 import { basename } from "node:path";
 import { createClient, createRouterTransport, type Interceptor } from "@connectrpc/connect";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
-import { KvService, PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { type RaftNodeOptions, SILENT } from "../../../src/raft/runtime/options.js";
 import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { BYTES_BETWEEN_CHECKS } from "../../../src/raft/storage/snapshots/snapshot-file.js";

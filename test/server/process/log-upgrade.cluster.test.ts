@@ -5,11 +5,8 @@ import { createServer, type Http2Server, type Http2Session } from "node:http2";
 import { create } from "@bufbuild/protobuf";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import {
-  MetricsResponseSchema,
-  PlacementCenterService,
-  RaftMetricsService,
-} from "../../../src/gen/service_pb.js";
+import { MetricsResponseSchema, RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
+import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
 import type { Routes } from "../../../src/rpc/calls/routing.js";

@@ -3,7 +3,11 @@
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createContextValues, type StreamRequest } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { CallService, type ExchangeRequest, ExchangeRequestSchema } from "../../../src/gen/service_pb.js";
+import {
+  CallService,
+  type ExchangeRequest,
+  ExchangeRequestSchema,
+} from "../../../src/gen/raftnode/calls_pb.js";
 import { guardInterceptor } from "../../../src/server/security/guard-interceptor.js";
 
 const REVOKED = new ConnectError("the token was revoked", Code.Unauthenticated);

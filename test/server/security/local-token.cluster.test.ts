@@ -17,7 +17,8 @@ import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrp
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
-import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { forwardToLeader } from "../../../src/index.js";
 import type { AccessOptions } from "../../../src/server/security/access-options.js";
 import { openLocalToken, readLocalToken } from "../../../src/server/security/local-token.js";

@@ -7,7 +7,8 @@ import { join } from "node:path";
 import { create, type DescMethod } from "@bufbuild/protobuf";
 import { ConnectError } from "@connectrpc/connect";
 import { afterAll, expect, onTestFinished, test } from "vitest";
-import { KvService, PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { NodeAccess, type NodeAccessOptions, type StoreRules } from "../../../src/server/security/access.js";
 import {

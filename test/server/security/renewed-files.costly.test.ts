@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import type { TlsMaterial } from "../../../src/rpc/dialing/tls.js";
 import { NodeAccess } from "../../../src/server/security/access.js";
 import { Certificates } from "../../../src/server/security/tls.js";

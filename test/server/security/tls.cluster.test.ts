@@ -9,11 +9,8 @@ import { connect } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
-import {
-  PlacementCenterService,
-  RaftMetricsService,
-  SendRaftMessageRequestSchema,
-} from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
+import { PlacementCenterService, SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { type ClientTls, TlsConfigInvalid } from "../../../src/rpc/dialing/tls.js";
 import { clientsAddressAt } from "../../../src/server/process/addresses.js";

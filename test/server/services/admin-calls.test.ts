@@ -4,13 +4,10 @@
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { type Client, createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { type ChangeMembershipRequestSchema, RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
+import { RaftClientService } from "../../../src/gen/raftnode/client_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
-import {
-  type ChangeMembershipRequestSchema,
-  RaftAdminService,
-  RaftClientService,
-  RaftMetricsService,
-} from "../../../src/gen/service_pb.js";
 import { newConfState, newSnapshot } from "../../../src/raft/core/messages.js";
 import type { RoutedNode } from "../../../src/raft/routing/leader-router.js";
 import { membershipOf } from "../../../src/raft/runtime/membership/membership.js";

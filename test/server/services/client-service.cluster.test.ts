@@ -2,7 +2,8 @@
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftClientService, ReadConsistency } from "../../../src/gen/service_pb.js";
+import { RaftClientService } from "../../../src/gen/raftnode/client_pb.js";
+import { ReadConsistency } from "../../../src/gen/raftnode/common_pb.js";
 import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { clientRoutes } from "../../../src/server/services/client-service.js";

@@ -2,7 +2,7 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { Membership } from "../../../src/raft/runtime/membership/membership.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";

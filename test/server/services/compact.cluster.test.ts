@@ -3,7 +3,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftAdminService } from "../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
 import { PROTOCOLS, transportTo } from "../../support/calls.js";
 import { addressesFor, startNode, TICK_MS } from "../../support/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";

@@ -1,7 +1,7 @@
 // A fake node and call contexts, for tests of the services that need no cluster.
 
 import { createHandlerContext, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import type { NodeEvents } from "../../../src/raft/runtime/status/events.js";
 import type { PeerDialer } from "../../../src/rpc/dialing/peer-dialer.js";
 

@@ -15,7 +15,7 @@ import { expect, test } from "vitest";
 import { Health } from "../../../src/gen/grpc/health/v1/health_pb.js";
 import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as Alpha } from "../../../src/gen/grpc/reflection/v1alpha/reflection_pb.js";
-import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { healthRoutes } from "../../../src/server/services/monitoring/health-service.js";

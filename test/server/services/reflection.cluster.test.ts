@@ -175,9 +175,8 @@ describe("server reflection", () => {
     const expected = [...registry.files].flatMap((file) =>
       symbolsOf(file).map((symbol) => ({ symbol, file: file.proto.name })),
     );
-    for (const symbol of ["raftnode.v1.ROLE_LEADER", "raftnode.v1.WatchEvent.KIND_SET"]) {
-      expect(expected).toContainEqual({ symbol, file: "service.proto" });
-    }
+    expect(expected).toContainEqual({ symbol: "raftnode.v1.ROLE_LEADER", file: "raftnode/metrics.proto" });
+    expect(expected).toContainEqual({ symbol: "raftnode.v1.WatchEvent.KIND_SET", file: "raftnode/kv.proto" });
     const queries = expected.map(({ symbol: value }) => ({ case: "fileContainingSymbol" as const, value }));
     const responses = await reflect(leader, "v1", "gRPC", queries);
     const found = responses.map((response, at) => ({
@@ -195,11 +194,11 @@ describe("server reflection", () => {
         "raftnode.v1.KvService.Get",
         ".raftnode.v1.GetRequest",
         "raftnode.v1.GetRequest.consistency",
-        "raftnode.v1.ReadConsistency",
-        "raftnode.v1.ErrorDetail.Outcome",
+        "raftnode.v1.Compare",
+        "raftnode.v1.WatchEvent.Kind",
       ];
       const responses = await reflect(leader, version, protocol, [
-        { case: "fileByFilename", value: "service.proto" },
+        { case: "fileByFilename", value: "raftnode/kv.proto" },
         ...symbols.map((value) => ({ case: "fileContainingSymbol" as const, value })),
       ]);
       const first = responses[0]?.messageResponse;

@@ -2,7 +2,7 @@
 
 import { ConnectError, createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
-import { EntryStanding, RaftAdminService } from "../../../src/gen/service_pb.js";
+import { EntryStanding, RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
 import { NO_MEMBERSHIP } from "../../../src/raft/runtime/membership/membership.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { passHeldEntry } from "../../../src/server/group/poison/held-entry.js";

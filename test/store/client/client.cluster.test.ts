@@ -4,7 +4,8 @@
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementError } from "../../../src/client/error.js";
-import { ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { ERROR_TABLE } from "../../../src/protocol/connect-errors.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { ErrorReason } from "../../../src/raft/runtime/outcomes.js";

@@ -4,7 +4,9 @@
 import { getEventListeners } from "node:events";
 import { createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { KvService, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { toConnectError } from "../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";

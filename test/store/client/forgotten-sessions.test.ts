@@ -3,7 +3,8 @@
 import { ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementError } from "../../../src/client/error.js";
-import { ErrorDetailSchema, type ExistsRequest, KvService } from "../../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { type ExistsRequest, KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { ERROR_TABLE, toConnectError } from "../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";

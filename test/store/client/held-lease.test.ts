@@ -2,7 +2,7 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { PlacementClient } from "../../../src/store/client/client.js";
 import {
   endOf,

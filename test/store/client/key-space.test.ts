@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { KeyRangeSchema } from "../../../src/gen/service_pb.js";
+import { KeyRangeSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import type { KeySelection } from "../../../src/store/client/key-space.js";
 import { KeySpace } from "../../../src/store/client/key-space.js";
 import { keySpan } from "../../../src/store/kv/kv-key-range.js";

@@ -4,7 +4,7 @@ import { setMaxListeners } from "node:events";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { DEFAULT_TRANSPORT_LIMITS, transportLimits } from "../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";

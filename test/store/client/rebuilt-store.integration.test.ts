@@ -4,7 +4,7 @@
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { WriteIds } from "../../../src/client/write-ids.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { outcomeOf } from "../../support/calls.js";
 import { firstOf } from "../../support/iteration.js";
 import { ALL, type Client } from "../kv/memory-service.js";

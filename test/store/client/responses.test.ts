@@ -4,13 +4,9 @@ import { create } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { Auth } from "../../../src/gen/etcd/rpc_pb.js";
-import {
-  KvService,
-  RaftAdminService,
-  RaftMetricsService,
-  TxnResponseSchema,
-  WatchEvent_Kind,
-} from "../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
+import { KvService, TxnResponseSchema, WatchEvent_Kind } from "../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { toJson } from "../../../src/raft/core/json-view.js";
 import { PlacementClient } from "../../../src/store/client/client.js";
 import { Lease } from "../../../src/store/client/lease.js";

@@ -3,7 +3,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { type DownloadSnapshotResponseSchema, RaftAdminService } from "../../../src/gen/service_pb.js";
+import { type DownloadSnapshotResponseSchema, RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
 import { PlacementClient } from "../../../src/store/client/client.js";
 import { crc32 } from "../../../src/util/checksum.js";
 import { endOf, scriptedClient } from "../../client/scripted-nodes.js";

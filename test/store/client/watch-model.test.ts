@@ -4,15 +4,15 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
 import {
-  ErrorDetailSchema,
   KvService,
   WatchEvent_Kind,
   type WatchEventSchema,
   type WatchRequest,
   type WatchResponse,
   WatchResponseSchema,
-} from "../../../src/gen/service_pb.js";
+} from "../../../src/gen/raftnode/kv_pb.js";
 import { ERROR_TABLE } from "../../../src/protocol/connect-errors.js";
 import type { ErrorReason } from "../../../src/raft/runtime/outcomes.js";
 import { PlacementClient } from "../../../src/store/client/client.js";

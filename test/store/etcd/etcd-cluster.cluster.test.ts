@@ -5,7 +5,7 @@ import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Cluster, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
-import { MembershipResponseSchema } from "../../../src/gen/service_pb.js";
+import { MembershipResponseSchema } from "../../../src/gen/raftnode/admin_pb.js";
 import { toConnectError } from "../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { PlacementConfig } from "../../../src/store/config.js";

@@ -6,7 +6,8 @@ import { expect, test } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Watch } from "../../../src/gen/etcd/rpc_pb.js";
-import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import {
   ERROR_TABLE,
   errorDetail,

@@ -3,7 +3,7 @@
 import { type Client, createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { KV, type ResponseHeader } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { eventsAt } from "../kv/read-at-once.js";
 import { inChunks, snapshotBytes } from "../kv/support.js";

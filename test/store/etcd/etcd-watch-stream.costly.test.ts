@@ -12,7 +12,7 @@ import {
   WatchRequestSchema,
   WatchResponseSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { WatchEventSchema } from "../../../src/gen/service_pb.js";
+import { WatchEventSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { ownEncoding } from "../../../src/rpc/protocols/shared-encoding.js";
 import { joined } from "../../../src/rpc/wire/byte-chain.js";
 import { EtcdStore } from "../../../src/store/etcd/etcd-store.js";

@@ -6,12 +6,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { Health, HealthCheckResponse_ServingStatus } from "../../../src/gen/grpc/health/v1/health_pb.js";
-import {
-  KvService,
-  RaftAdminService,
-  RaftMetricsService,
-  WatchEvent_Kind,
-} from "../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../src/gen/raftnode/admin_pb.js";
+import { KvService, WatchEvent_Kind } from "../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import type { PlacementConfig } from "../../../src/store/config.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";

@@ -5,8 +5,9 @@ import { create, toJson } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
+import { WriteIdSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { DeleteRangeRequestSchema, TxnRequestSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { KvStoreStateSchema } from "../../../src/gen/records/store_pb.js";
-import { DeleteRangeRequestSchema, TxnRequestSchema, WriteIdSchema } from "../../../src/gen/service_pb.js";
 import {
   decodeResult,
   encodeAllowFormat,

@@ -32,7 +32,7 @@ import {
   RequestOpSchema,
   Watch,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvService, type TxnOperation, TxnOperationSchema } from "../../../src/gen/service_pb.js";
+import { KvService, type TxnOperation, TxnOperationSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import type { RoutedNode } from "../../../src/raft/routing/leader-router.js";
 import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { tokenLimits } from "../../../src/server/services/access/key-limits.js";

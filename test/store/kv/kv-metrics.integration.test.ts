@@ -2,7 +2,7 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
-import { WriteIdSchema } from "../../../src/gen/service_pb.js";
+import { WriteIdSchema } from "../../../src/gen/raftnode/common_pb.js";
 import { PrometheusText } from "../../../src/server/services/monitoring/prometheus-text.js";
 import { encodeGrantLease, encodeSet } from "../../../src/store/kv/commands/kv-command.js";
 import { prefixSpan } from "../../../src/store/kv/kv-key-range.js";

@@ -4,8 +4,9 @@
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
+import { WriteIdSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { DeleteRangeRequestSchema, TxnRequestSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { AuthCommandSchema, KvRecordSchema } from "../../../src/gen/records/store_pb.js";
-import { DeleteRangeRequestSchema, TxnRequestSchema, WriteIdSchema } from "../../../src/gen/service_pb.js";
 import {
   decodeResult,
   encodeDeleteRange,

@@ -7,7 +7,7 @@ import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { DeleteRangeRequestSchema } from "../../../src/gen/service_pb.js";
+import { DeleteRangeRequestSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { encodeDeleteRange } from "../../../src/store/kv/commands/kv-command.js";
 import { bodyForNewStore } from "../../../src/store/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../src/store/kv/disk/kv-store.js";

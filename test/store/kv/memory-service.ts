@@ -3,7 +3,7 @@
 import { EventEmitter } from "node:events";
 import { createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { expect } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { ProposeOptions } from "../../../src/raft/runtime/requests/proposals.js";
 import type { ReadIndexOptions } from "../../../src/raft/runtime/requests/reads.js";

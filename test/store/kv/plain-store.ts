@@ -10,14 +10,14 @@ import type {
   RequestOp,
   ResponseOpSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import type { KvCommand, KvResultSchema } from "../../../src/gen/records/store_pb.js";
 import type {
   Compare,
   KeyRange,
   TxnOperation,
   TxnRequest,
   TxnResultSchema,
-} from "../../../src/gen/service_pb.js";
+} from "../../../src/gen/raftnode/kv_pb.js";
+import type { KvCommand, KvResultSchema } from "../../../src/gen/records/store_pb.js";
 import { keyText } from "../../../src/store/kv/kv-key.js";
 
 type Result = MessageInitShape<typeof KvResultSchema>;

@@ -4,17 +4,13 @@
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { TxnRequestSchema as EtcdTxnRequestSchema, RequestOpSchema } from "../../../src/gen/etcd/rpc_pb.js";
+import { WriteIdSchema } from "../../../src/gen/raftnode/common_pb.js";
+import { CompareSchema, type KeyRangeSchema, TxnOperationSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import {
   type AuthCommandSchema,
   type KvCommand,
   KvCommandSchema,
 } from "../../../src/gen/records/store_pb.js";
-import {
-  CompareSchema,
-  type KeyRangeSchema,
-  TxnOperationSchema,
-  WriteIdSchema,
-} from "../../../src/gen/service_pb.js";
 
 type Kind = NonNullable<KvCommand["command"]["case"]>;
 type CommandInit = MessageInitShape<typeof KvCommandSchema>;

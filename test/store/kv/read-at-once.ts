@@ -1,7 +1,7 @@
 // Synchronous reads of the store, for tests and the simulator.
 
 import type { TxnRequest, TxnResponse } from "../../../src/gen/etcd/rpc_pb.js";
-import type { RangeRequest, RangeResponse } from "../../../src/gen/service_pb.js";
+import type { RangeRequest, RangeResponse } from "../../../src/gen/raftnode/kv_pb.js";
 import { readEtcdTxn } from "../../../src/store/etcd/etcd-reads.js";
 import type { KvEvent, KvHistory } from "../../../src/store/kv/history/kv-history.js";
 import { prefixSpan } from "../../../src/store/kv/kv-key-range.js";

@@ -4,7 +4,7 @@ import { create, type DescMethodUnary, type MessageInitShape } from "@bufbuild/p
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { KV } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { eachRoute } from "../../../src/rpc/calls/each-route.js";
 import { Reservation } from "../../../src/rpc/memory/reservation.js";
 import { etcdRoutes } from "../../../src/store/etcd/etcd-routes.js";

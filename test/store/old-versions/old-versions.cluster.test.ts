@@ -10,7 +10,7 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, test } from "vitest";
 import { restoreBackup } from "../../../src/admin/backup/backups.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import type { PlacementClient } from "../../../src/store/client/client.js";
 import type { WatchedChange } from "../../../src/store/client/watch.js";
 import { isDesktopFile } from "../../../src/util/desktop-files.js";

@@ -7,7 +7,7 @@ import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-no
 import { expect, onTestFinished, test } from "vitest";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Auth, KV, Watch } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import type { TlsOptions } from "../../../src/server/security/tls.js";
 import { findPlacementProblems, type PlacementCenter } from "../../../src/store/server.js";
 import { createAuthority, type Identity } from "../../raft/transport/support/certificates.js";

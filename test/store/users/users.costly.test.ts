@@ -15,8 +15,8 @@ import {
   RangeRequestSchema,
   Watch,
 } from "../../../src/gen/etcd/rpc_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { AuthCommandSchema } from "../../../src/gen/records/store_pb.js";
-import { KvService } from "../../../src/gen/service_pb.js";
 import { encodeAuthChange } from "../../../src/store/kv/commands/kv-command.js";
 import { bodyForNewStore } from "../../../src/store/kv/disk/kv-snapshot-format.js";
 import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES, MAX_LOGIN_KEYS } from "../../../src/store/kv/kv-limits.js";

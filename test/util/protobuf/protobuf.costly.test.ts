@@ -13,8 +13,8 @@ import { configureTextEncoding, getTextEncoding } from "@bufbuild/protobuf/wire"
 import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PutRequestSchema, TxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
+import { KeyValueSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { KvCommandSchema, KvResultSchema } from "../../../src/gen/records/store_pb.js";
-import { KeyValueSchema } from "../../../src/gen/service_pb.js";
 import { keepByteOrderMarks } from "../../../src/util/protobuf/byte-order-mark.js";
 import { decodeMessage, encodeMessage } from "../../../src/util/protobuf/codec.js";
 import { propertyRuns } from "../../support/property.js";

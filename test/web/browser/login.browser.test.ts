@@ -6,7 +6,7 @@ import type { Page } from "playwright-core";
 import { expect, onTestFinished, test } from "vitest";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Auth } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { readLocalToken } from "../../../src/server/security/local-token.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { PlacementClient } from "../../../src/store/client/client.js";

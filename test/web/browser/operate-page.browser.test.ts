@@ -1,7 +1,7 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { verifyBackup } from "../../../src/admin/backup/backups.js";
-import { ClusterResponseSchema, Role } from "../../../src/gen/service_pb.js";
+import { ClusterResponseSchema, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { clientOf } from "../../support/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { startConsoles } from "./support/console-cluster.js";

@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { build } from "esbuild";
 import type { Page } from "playwright-core";
 import { expect, test } from "vitest";
-import { file_service } from "../../../src/gen/service_pb.js";
 import { SECRET, startManualServer } from "../../database/client/manual-setup.js";
+import { ownMethods } from "../../support/every-method.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { serveEmptyPage } from "./support/empty-page.js";
 
@@ -14,11 +14,12 @@ const open = useBrowser();
 
 /** Besides the list, a token of the role `client` may only find the cluster and ask who it is. */
 const ALLOWED = /^(DatabaseService|AccessService)\/|^RaftMetricsService\/(Leader|Members)$/;
-const METHODS = file_service.services.flatMap(({ name, typeName, methods }) =>
-  methods
-    .filter((method) => !ALLOWED.test(`${name}/${method.name}`))
-    .map((method) => ({ path: `/${typeName}/${method.name}`, isUnary: method.methodKind === "unary" })),
-);
+const METHODS = (await ownMethods())
+  .filter(({ parent, name }) => !ALLOWED.test(`${parent.name}/${name}`))
+  .map(({ parent, name, methodKind }) => ({
+    path: `/${parent.typeName}/${name}`,
+    isUnary: methodKind === "unary",
+  }));
 
 /** Calls every other built-in method from a page. Returns the distinct error codes, and `blocked` if CORS has stopped a call. */
 async function callEverything(page: Page, baseUrl: string, token: string | undefined): Promise<string[]> {

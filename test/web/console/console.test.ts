@@ -2,7 +2,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
-import { ClusterResponseSchema, LeaseInfoSchema } from "../../../src/gen/service_pb.js";
+import { LeaseInfoSchema } from "../../../src/gen/raftnode/kv_pb.js";
+import { ClusterResponseSchema } from "../../../src/gen/raftnode/metrics_pb.js";
 import { recentLoad } from "../../../src/web/console/cluster/load.js";
 import { endOf, visible, visibleName } from "../../../src/web/console/keys/key-names.js";
 import {

@@ -4,13 +4,9 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { h } from "preact";
 import { expect, test, vi } from "vitest";
-import {
-  AccessService,
-  RaftHostService,
-  RaftMetricsService,
-  Role,
-  WhoAmIResponseSchema,
-} from "../../../src/gen/service_pb.js";
+import { AccessService, WhoAmIResponseSchema } from "../../../src/gen/raftnode/access_pb.js";
+import { RaftHostService } from "../../../src/gen/raftnode/host_pb.js";
+import { RaftMetricsService, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { type ConsolePage, openConsole, openPage, outOfReach } from "./support/console-page.js";
 import { startStore } from "./support/console-store.js";
 import { all, fire, setVisibility } from "./support/dom.js";

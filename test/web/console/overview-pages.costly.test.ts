@@ -2,15 +2,13 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { h } from "preact";
 import { expect, test, vi } from "vitest";
+import { AccessService } from "../../../src/gen/raftnode/access_pb.js";
+import { GroupState, ProcessesResponseSchema, RaftHostService } from "../../../src/gen/raftnode/host_pb.js";
 import {
-  AccessService,
   type ClusterResponseSchema,
-  GroupState,
-  ProcessesResponseSchema,
-  RaftHostService,
   RaftMetricsService,
   Role,
-} from "../../../src/gen/service_pb.js";
+} from "../../../src/gen/raftnode/metrics_pb.js";
 import { DATABASE_VERSION } from "../../../src/protocol/machine-version.js";
 import { openConsole, openPage, outOfReach } from "./support/console-page.js";
 import { startStore } from "./support/console-store.js";

@@ -4,14 +4,10 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { h } from "preact";
 import { expect, test, vi } from "vitest";
-import {
-  AccessService,
-  KvService,
-  RaftMetricsService,
-  ReadConsistency,
-  Role,
-  WhoAmIResponseSchema,
-} from "../../../src/gen/service_pb.js";
+import { AccessService, WhoAmIResponseSchema } from "../../../src/gen/raftnode/access_pb.js";
+import { ReadConsistency } from "../../../src/gen/raftnode/common_pb.js";
+import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService, Role } from "../../../src/gen/raftnode/metrics_pb.js";
 import { toConnectError } from "../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { openConsole, openPage, outOfReach } from "./support/console-page.js";

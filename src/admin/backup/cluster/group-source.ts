@@ -2,7 +2,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import { parseEndpoints } from "../../../client/endpoints.js";
-import { RaftHostService } from "../../../gen/service_pb.js";
+import { RaftHostService } from "../../../gen/raftnode/host_pb.js";
 import { deletedGroups } from "../../../protocol/host-reports.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { adviceOf, remedy } from "../../../raft/remedies/remedy.js";

@@ -1,6 +1,6 @@
 // Decides whether the nodes that do not respond may have groups that no other node knows, and that a backup therefore lacks.
 
-import { GroupState, ProcessState } from "../../../gen/service_pb.js";
+import { GroupState, ProcessState } from "../../../gen/raftnode/host_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { remedy } from "../../../raft/remedies/remedy.js";
 import type { HostSurvey } from "../../diagnosis/check-placement.js";

@@ -1,6 +1,7 @@
 // Decides whether a group can be restored into a running cluster, and which processes get its replicas.
 
-import { type GroupReport, GroupState, ProcessState, type SnapshotInfo } from "../../../gen/service_pb.js";
+import type { SnapshotInfo } from "../../../gen/raftnode/admin_pb.js";
+import { type GroupReport, GroupState, ProcessState } from "../../../gen/raftnode/host_pb.js";
 import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
 import { nodesNamed } from "../../../raft/remedies/nodes-named.js";
 import { remedy } from "../../../raft/remedies/remedy.js";

@@ -4,8 +4,8 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { type StoredLease, StoredLeaseSchema } from "../../../gen/etcd/backend_pb.js";
 import { AlarmMemberSchema, AlarmType } from "../../../gen/etcd/rpc_pb.js";
+import { type SnapshotInfo, SnapshotInfoSchema } from "../../../gen/raftnode/admin_pb.js";
 import type { KvAuth } from "../../../gen/records/store_pb.js";
-import { type SnapshotInfo, SnapshotInfoSchema } from "../../../gen/service_pb.js";
 import { maxOf } from "../../../raft/core/types.js";
 import { DEFAULT_HISTORY_LIMITS } from "../../../store/kv/history/kv-history.js";
 import {

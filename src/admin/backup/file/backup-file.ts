@@ -2,7 +2,7 @@
 
 import { type FileHandle, open } from "node:fs/promises";
 import { create, fromBinary } from "@bufbuild/protobuf";
-import { type SnapshotInfo, SnapshotInfoSchema } from "../../../gen/service_pb.js";
+import { type SnapshotInfo, SnapshotInfoSchema } from "../../../gen/raftnode/admin_pb.js";
 import {
   BACKUP_FOOTER_BYTES,
   decodeBackupFooter,

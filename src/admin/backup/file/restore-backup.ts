@@ -4,8 +4,8 @@
 import { join } from "node:path";
 import { create, toJsonString } from "@bufbuild/protobuf";
 import { SnapshotMetadataSchema } from "../../../gen/eraftpb_pb.js";
+import { ProcessDirectorySchema } from "../../../gen/raftnode/host_pb.js";
 import { MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
-import { ProcessDirectorySchema } from "../../../gen/service_pb.js";
 import { newConfState, newHardState } from "../../../raft/core/messages.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import { bootstrapIdOf } from "../../../raft/runtime/bootstrap/bootstrap-id.js";

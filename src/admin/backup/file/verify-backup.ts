@@ -1,6 +1,6 @@
 // Summarizes a backup, either from its description or by verifying all of it.
 
-import type { SnapshotInfo } from "../../../gen/service_pb.js";
+import type { SnapshotInfo } from "../../../gen/raftnode/admin_pb.js";
 import { damagedBackup } from "../backup-error.js";
 import { type BackupBody, type OnProgress, progressOf, type StateFormat } from "../state-format.js";
 import { BackupFile } from "./backup-file.js";

@@ -3,7 +3,7 @@
 import { countOf } from "../../../admin/diagnosis/finding.js";
 import { PlacementError } from "../../../client/error.js";
 import { MAX_BATCH_LENGTH, MAX_BATCH_ROWS } from "../../../database/engine/operator/limits.js";
-import type { WriteRowsResponse } from "../../../gen/service_pb.js";
+import type { WriteRowsResponse } from "../../../gen/raftnode/tables_pb.js";
 import { shownKey, shownViolation } from "../row-text.js";
 import type { TableClient, WriteMode } from "../table-client.js";
 import { BadInput, excerpt, type Place } from "./bad-input.js";

@@ -1,6 +1,6 @@
 // Checks an operator's request, and converts its keys and values to their stored form.
 
-import type { RowWrite as GivenRow, WriteRowsRequest } from "../../../gen/service_pb.js";
+import type { RowWrite as GivenRow, WriteRowsRequest } from "../../../gen/raftnode/tables_pb.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import { abridged } from "../../../util/shown.js";
 import { messageOf } from "../../../util/thrown.js";

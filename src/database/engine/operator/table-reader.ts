@@ -1,6 +1,6 @@
 // Reads the rows of a database for an operator, including those of tables that this release does not declare.
 
-import type { ScanRowsRequest } from "../../../gen/service_pb.js";
+import type { ScanRowsRequest } from "../../../gen/raftnode/tables_pb.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import { SILENT } from "../../../raft/runtime/options.js";
@@ -26,7 +26,7 @@ const DEFAULT_PAGE_ROWS = 100;
 const MAX_PAGE_LENGTH = 1024 * 1024;
 const MAX_NAMES_LENGTH = 500;
 
-/** The message `TableInfo` in proto/service.proto describes the fields. */
+/** The message `TableInfo` in proto/raftnode/tables.proto describes the fields. */
 interface TableInfo {
   readonly name: string;
   readonly declared: boolean;

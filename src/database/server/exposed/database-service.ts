@@ -4,15 +4,14 @@
 import { hash } from "node:crypto";
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { ConnectError, type ConnectRouter, type HandlerContext } from "@connectrpc/connect";
+import { ReadConsistency, type WriteId } from "../../../gen/raftnode/common_pb.js";
 import {
   type DatabaseCommandRequest,
   type DatabaseCommandResponseSchema,
   type DatabaseQueryRequest,
   type DatabaseQueryResponseSchema,
   DatabaseService,
-  ReadConsistency,
-  type WriteId,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/database_pb.js";
 import { CommandFailed, problemOf } from "../../../protocol/command-errors.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
 import type { FolderRecords } from "../../../protocol/folder-records.js";

@@ -1,8 +1,8 @@
 // The change feed as remote callers see it: only the rows of listed tables, and only the inputs and results of listed commands.
 
 import type { HandlerContext } from "@connectrpc/connect";
-import type { DatabaseChangesRequest } from "../../../gen/service_pb.js";
-import { FailureDetail_Kind } from "../../../gen/service_pb.js";
+import type { DatabaseChangesRequest } from "../../../gen/raftnode/database_pb.js";
+import { FailureDetail_Kind } from "../../../gen/raftnode/database_pb.js";
 import { ChangesCompacted, predatesDatabase } from "../../../protocol/command-errors.js";
 import type { FolderRecords } from "../../../protocol/folder-records.js";
 import type { LogIndex, NodeId } from "../../../raft/core/types.js";

@@ -7,7 +7,7 @@ import type {
   ReleaseDatabaseLeaseRequest,
   RenewDatabaseLeaseRequest,
   RenewDatabaseLeaseResponseSchema,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/database_pb.js";
 import { CommandFailed, problemOf } from "../../../protocol/command-errors.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
 import { invalid } from "../../../raft/runtime/errors.js";

@@ -9,7 +9,7 @@ import type {
   DatabaseViewResponseSchema,
   DatabaseViewRowSchema,
   SyncDatabaseViewRequest,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/database_pb.js";
 import type { FolderRecords } from "../../../protocol/folder-records.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";

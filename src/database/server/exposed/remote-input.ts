@@ -3,7 +3,7 @@
 import { type DescMessage, fromJson, toJson } from "@bufbuild/protobuf";
 import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import type { HandlerContext } from "@connectrpc/connect";
-import type { DatabaseCommandRequest } from "../../../gen/service_pb.js";
+import type { DatabaseCommandRequest } from "../../../gen/raftnode/database_pb.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import { responseMemoryOf } from "../../../rpc/memory/reservation.js";
 import { parseJson } from "../../../util/json.js";

@@ -1,7 +1,7 @@
 // Lets the feeds of a replica share the response for a change. Encoding it is most of a feed's work.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import type { DatabaseChangesResponseSchema } from "../../../gen/service_pb.js";
+import type { DatabaseChangesResponseSchema } from "../../../gen/raftnode/database_pb.js";
 
 export type FeedResponse = MessageInitShape<typeof DatabaseChangesResponseSchema>;
 

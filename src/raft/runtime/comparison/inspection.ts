@@ -8,7 +8,7 @@ import {
   InspectedRecordSchema,
   type InspectStateResponse,
   InspectStateResponseSchema,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/admin_pb.js";
 import type { LogIndex } from "../../core/types.js";
 import type { ContentRecord, StateContents } from "../ports/state-machine.js";
 

@@ -2,7 +2,8 @@
 // use headers, and run before the body is decoded.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetailSchema, NodeIdentitySchema } from "../../../gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../gen/raftnode/common_pb.js";
+import { NodeIdentitySchema } from "../../../gen/raftnode/metrics_pb.js";
 import { type Connection, connectionKey, isLoopback } from "../../../rpc/connection.js";
 import { isAddress } from "../../../rpc/dialing/address.js";
 import type { NodeId } from "../../core/types.js";

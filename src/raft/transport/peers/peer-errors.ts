@@ -3,7 +3,7 @@
 // or their outcome.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetailSchema } from "../../../gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../gen/raftnode/common_pb.js";
 import { BUSY_REASON, TransportError } from "../../../rpc/transport-errors.js";
 import { EnvelopeError, type EnvelopeErrorCode } from "../wire/envelope.js";
 

@@ -1,7 +1,7 @@
 // Gets a replica past an entry in front of which it waits, without an operator. If the leader has applied the entry, the replica
 // fetches its state. If no member can apply it, they skip it together.
 
-import { EntryStanding, SkipEntryStepRequest_Step as Step } from "../../../gen/service_pb.js";
+import { EntryStanding, SkipEntryStepRequest_Step as Step } from "../../../gen/raftnode/admin_pb.js";
 import type { LogIndex } from "../../../raft/core/types.js";
 import { type Backoff, fullBackoffMs } from "../../../util/backoff.js";
 import type { Clock } from "../../../util/clock.js";

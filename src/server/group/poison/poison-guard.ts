@@ -3,7 +3,7 @@
 // same way, but at once, in front of a command that has exceeded a limit of this process.
 
 import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
-import { EntryStanding } from "../../../gen/service_pb.js";
+import { EntryStanding } from "../../../gen/raftnode/admin_pb.js";
 import { RuntimeLimitExceeded, WrongRelease } from "../../../protocol/apply-errors.js";
 import { withJson } from "../../../raft/core/json-view.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";

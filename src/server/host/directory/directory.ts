@@ -9,7 +9,7 @@ import {
   type ProcessDirectory,
   ProcessDirectorySchema,
   ProcessState,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/host_pb.js";
 import { deletedGroups } from "../../../protocol/host-reports.js";
 import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
 import { invalid } from "../../../raft/runtime/errors.js";

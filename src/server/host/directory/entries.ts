@@ -8,7 +8,7 @@ import {
   type NodeGroups,
   type OperationRecord,
   ProcessState,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/host_pb.js";
 import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
 
 export const MAX_ZONE_LENGTH = 64;

@@ -1,7 +1,11 @@
 // Compacts all groups of a process. They share one log file, which is rewritten once at the end.
 
 import { create } from "@bufbuild/protobuf";
-import { type CompactRequest, type CompactResponse, CompactResponseSchema } from "../../../gen/service_pb.js";
+import {
+  type CompactRequest,
+  type CompactResponse,
+  CompactResponseSchema,
+} from "../../../gen/raftnode/admin_pb.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import type { HostProcess } from "../../process/host-process.js";

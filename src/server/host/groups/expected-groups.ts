@@ -1,7 +1,7 @@
 // Asks the other processes which groups have this one as a member. Its own folder lacks those that were created while it was down.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
-import { RaftHostService } from "../../../gen/service_pb.js";
+import { RaftHostService } from "../../../gen/raftnode/host_pb.js";
 import type { GroupId } from "../../../raft/core/types.js";
 import type { HostProcess } from "../../process/host-process.js";
 import type { MemberList } from "../../process/node-options.js";

@@ -6,9 +6,8 @@ import {
   GroupReportSchema,
   GroupState,
   type GroupsRequest,
-  type Member,
-  MemberSchema,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/host_pb.js";
+import { type Member, MemberSchema } from "../../../gen/raftnode/metrics_pb.js";
 import { type NodeId, sortedIds } from "../../../raft/core/types.js";
 import { remedyOf } from "../../../raft/remedies/remedy.js";
 import { differs } from "../../../raft/runtime/comparison/standing.js";

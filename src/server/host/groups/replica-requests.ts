@@ -7,7 +7,7 @@ import {
   type ProbeGroupRequest,
   type ProbeGroupResponse,
   ProbeGroupResponseSchema,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/host_pb.js";
 import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import { BootstrapMismatch, invalid } from "../../../raft/runtime/errors.js";
 import { refused } from "../../../raft/runtime/membership/membership-change.js";

@@ -1,6 +1,7 @@
 // Creates the only replica of a group from a backup that an operator uploads. It never replaces a replica that has data.
 
-import type { RestoreReplicaRequest, RestoreReplicaStart, SnapshotInfo } from "../../../gen/service_pb.js";
+import type { SnapshotInfo } from "../../../gen/raftnode/admin_pb.js";
+import type { RestoreReplicaRequest, RestoreReplicaStart } from "../../../gen/raftnode/host_pb.js";
 import { type GroupId, maxOf } from "../../../raft/core/types.js";
 import { restoredStateId } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import { invalid } from "../../../raft/runtime/errors.js";

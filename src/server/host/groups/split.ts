@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { ProbeGroupResponse } from "../../../gen/service_pb.js";
+import type { ProbeGroupResponse } from "../../../gen/raftnode/host_pb.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import {
   bootstrapIdOf,

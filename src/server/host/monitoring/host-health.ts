@@ -7,7 +7,7 @@
 import type { HandlerContext } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { Health, HealthCheckResponse_ServingStatus } from "../../../gen/grpc/health/v1/health_pb.js";
-import { RaftHostService } from "../../../gen/service_pb.js";
+import { RaftHostService } from "../../../gen/raftnode/host_pb.js";
 import { NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
 import type { GroupId } from "../../../raft/core/types.js";
 import { ShuttingDown } from "../../../raft/routing/errors.js";

@@ -2,13 +2,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Client, createClient, type HandlerContext } from "@connectrpc/connect";
-import {
-  type MetricsResponse,
-  MetricsResponseSchema,
-  type ProcessReport,
-  ProcessReportSchema,
-  RaftHostService,
-} from "../../../gen/service_pb.js";
+import { type ProcessReport, ProcessReportSchema, RaftHostService } from "../../../gen/raftnode/host_pb.js";
+import { type MetricsResponse, MetricsResponseSchema } from "../../../gen/raftnode/metrics_pb.js";
 import { NEWEST_FORMAT } from "../../../protocol/machine-version.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { copyWarning, isDisplaced } from "../../../raft/runtime/status/own-address.js";

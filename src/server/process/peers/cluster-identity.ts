@@ -1,7 +1,7 @@
 // Tells callers which cluster this node belongs to, and rejects those that expect another one. See docs/internals/decisions/0016.
 
 import { create, type DescMethod } from "@bufbuild/protobuf";
-import { type NodeIdentity, NodeIdentitySchema } from "../../../gen/service_pb.js";
+import { type NodeIdentity, NodeIdentitySchema } from "../../../gen/raftnode/metrics_pb.js";
 import { NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
 import {
   areDifferentClusters,

@@ -1,7 +1,7 @@
 // The clocks and formats of the other processes. Every typed group asks for them before its first command and regularly afterwards,
 // so the groups share the responses.
 
-import type { MetricsResponse } from "../../../gen/service_pb.js";
+import type { MetricsResponse } from "../../../gen/raftnode/metrics_pb.js";
 import type { MemberReport } from "../../../protocol/machine-version.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import type { PeerLiveness } from "../../../raft/runtime/ports/transport.js";

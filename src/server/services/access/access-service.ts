@@ -2,7 +2,7 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
-import { AccessService, type WhoAmIResponseSchema } from "../../../gen/service_pb.js";
+import { AccessService, type WhoAmIResponseSchema } from "../../../gen/raftnode/access_pb.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import type { Identity } from "./authenticator.js";
 

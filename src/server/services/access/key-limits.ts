@@ -1,7 +1,7 @@
 // Checks tokens that are read-only or limited to some keys. The store reports which keys a request uses.
 
 import type { DescMethod, Message } from "@bufbuild/protobuf";
-import { DatabaseService } from "../../../gen/service_pb.js";
+import { DatabaseService } from "../../../gen/raftnode/database_pb.js";
 import { hasSideEffects } from "../../../protocol/retry-safety.js";
 import type { TokenEntry } from "./access-tokens.js";
 

@@ -1,7 +1,7 @@
 // Learns which tokens the other members hold, because nodes of different machines or users create different local tokens.
 // Members reveal only hashes. A caller can prompt a question, but chooses neither its contents nor its recipient.
 
-import type { WhoAmIResponse } from "../../../gen/service_pb.js";
+import type { WhoAmIResponse } from "../../../gen/raftnode/access_pb.js";
 import type { Cancel, Clock } from "../../../util/clock.js";
 import { delay } from "../../../util/delay.js";
 import { SharedWork } from "./shared-work.js";

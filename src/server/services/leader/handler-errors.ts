@@ -2,7 +2,7 @@
 // network, which may have the same code. The leader marks the former, and the forwarding node removes the mark.
 
 import { ConnectError } from "@connectrpc/connect";
-import { ErrorDetailSchema } from "../../../gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../gen/raftnode/common_pb.js";
 import { errorDetail } from "../../../protocol/connect-errors.js";
 import { ownMetadata } from "../../../rpc/wire/error-metadata.js";
 

@@ -6,14 +6,14 @@ import type { HandlerContext } from "@connectrpc/connect";
 import {
   type AddLearnerRequest,
   type ChangeMembershipRequest,
-  type Member,
   type MembershipResponse,
   MembershipResponseSchema,
   type PromoteLearnerRequest,
   RaftAdminService,
   type RemoveNodeRequest,
   type UpdateAddressRequest,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/admin_pb.js";
+import type { Member } from "../../../gen/raftnode/metrics_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { invalid } from "../../../raft/runtime/errors.js";

@@ -1,7 +1,7 @@
 // Converts a membership to its protobuf message.
 
 import { create } from "@bufbuild/protobuf";
-import { type Membership as MembershipMessage, MembershipSchema } from "../../../gen/service_pb.js";
+import { type Membership as MembershipMessage, MembershipSchema } from "../../../gen/raftnode/metrics_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { isJoint, isVoter, type Membership, memberIds } from "../../../raft/runtime/membership/membership.js";
 

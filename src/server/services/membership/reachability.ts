@@ -2,7 +2,7 @@
 // fixed by another change.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
-import { type MetricsResponse, RaftMetricsService } from "../../../gen/service_pb.js";
+import { type MetricsResponse, RaftMetricsService } from "../../../gen/raftnode/metrics_pb.js";
 import { errorDetail } from "../../../protocol/connect-errors.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";

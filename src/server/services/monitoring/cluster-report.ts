@@ -9,7 +9,7 @@ import {
   type NodeReport,
   NodeReportSchema,
   RaftMetricsService,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/metrics_pb.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { memberIds } from "../../../raft/runtime/membership/membership.js";
 import type { NodeStatus } from "../../../raft/runtime/status/status.js";

@@ -2,6 +2,8 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { TxnRequest as EtcdTxnRequest } from "../../../gen/etcd/rpc_pb.js";
+import type { WriteId } from "../../../gen/raftnode/common_pb.js";
+import type { DeleteRangeRequest, TxnRequest } from "../../../gen/raftnode/kv_pb.js";
 import {
   type AuthCommand,
   type KvCommand,
@@ -11,7 +13,6 @@ import {
   type LeaseCheckpointSchema,
   type MemberCommandSchema,
 } from "../../../gen/records/store_pb.js";
-import type { DeleteRangeRequest, TxnRequest, WriteId } from "../../../gen/service_pb.js";
 import { decodeMessage, encodeMessage } from "../../../util/protobuf/codec.js";
 
 export interface WriteOptions {

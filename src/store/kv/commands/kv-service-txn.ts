@@ -10,7 +10,7 @@ import {
   TxnResponseSchema,
   type TxnResult,
   TxnResultSchema,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/kv_pb.js";
 import { assertNever } from "../../../raft/core/errors.js";
 import type { Work } from "../../../util/work.js";
 import { LIMITS } from "../kv-formats.js";

@@ -1,7 +1,7 @@
 // Runs a watch that has a stream to itself. It delivers the changes of a span of keys from a revision on, in order and exactly once.
 
 import { create } from "@bufbuild/protobuf";
-import { type WatchResponse, WatchResponseSchema } from "../../../gen/service_pb.js";
+import { type WatchResponse, WatchResponseSchema } from "../../../gen/raftnode/kv_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { type ResponseMemory, UNLIMITED_MEMORY } from "../../../rpc/memory/reservation.js";

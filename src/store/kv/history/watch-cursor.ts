@@ -2,7 +2,7 @@
 // watch whose client is slow holds no events.
 
 import { create } from "@bufbuild/protobuf";
-import { type WatchResponse, WatchResponseSchema } from "../../../gen/service_pb.js";
+import { type WatchResponse, WatchResponseSchema } from "../../../gen/raftnode/kv_pb.js";
 import { maxOf } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";

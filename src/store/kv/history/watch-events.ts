@@ -7,7 +7,7 @@ import {
   WatchEventSchema,
   type WatchResponse,
   WatchResponseSchema,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/kv_pb.js";
 import { sharedFieldEncoder, withEncoder } from "../../../rpc/protocols/shared-encoding.js";
 import { ByteChain } from "../../../rpc/wire/byte-chain.js";
 import { keyValue } from "../kv-record.js";

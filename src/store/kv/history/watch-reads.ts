@@ -1,6 +1,6 @@
 // Reads the events of a watch's next response from the history, as far as the memory that it can reserve allows.
 
-import type { WatchEvent } from "../../../gen/service_pb.js";
+import type { WatchEvent } from "../../../gen/raftnode/kv_pb.js";
 import { minOf } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";

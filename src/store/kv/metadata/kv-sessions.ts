@@ -2,13 +2,13 @@
 // limits and stored format to the sessions that all state machines share.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import type { WriteId } from "../../../gen/raftnode/common_pb.js";
 import {
   KvResultSchema,
   KvSessionSchema,
   type KvStoreState,
   SessionProblem,
 } from "../../../gen/records/store_pb.js";
-import type { WriteId } from "../../../gen/service_pb.js";
 import {
   type Session,
   type Admission as SessionAdmission,

@@ -3,7 +3,6 @@
 import { randomBytes } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import type { KvRecord } from "../../../gen/records/store_pb.js";
 import {
   type GrantLeaseRequest,
   type GrantLeaseResponse,
@@ -20,7 +19,8 @@ import {
   type RevokeLeaseRequest,
   type RevokeLeaseResponse,
   RevokeLeaseResponseSchema,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/kv_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { durationMs, longMs, shortMs } from "../../../protocol/long-duration.js";
 import { refuseIf } from "../../../raft/runtime/errors.js";
 import { callUnary } from "../../../rpc/dialing/unary.js";

@@ -1,7 +1,7 @@
 // Serves a range in pages. All pages show the same revision, whichever nodes serve them.
 
 import { create } from "@bufbuild/protobuf";
-import { type RangeRequest, type RangeResponse, RangeResponseSchema } from "../../../gen/service_pb.js";
+import { type RangeRequest, type RangeResponse, RangeResponseSchema } from "../../../gen/raftnode/kv_pb.js";
 import { invalid, refuseIf } from "../../../raft/runtime/errors.js";
 import type { Work } from "../../../util/work.js";
 import { preEncoded } from "../commands/sliced-protobuf.js";

@@ -11,7 +11,7 @@ import {
   WatchEventSchema,
   type WatchResponse,
   WatchResponseSchema,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/kv_pb.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import type { Work } from "../../../util/work.js";
 import { type ComparedStore, holds } from "../commands/kv-comparison.js";

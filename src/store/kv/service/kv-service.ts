@@ -3,7 +3,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
-import type { KvResult } from "../../../gen/records/store_pb.js";
 import {
   DeleteRangeResponseSchema,
   type DeleteResponse,
@@ -15,7 +14,8 @@ import {
   TxnResponseSchema,
   type WatchRequest,
   type WatchResponse,
-} from "../../../gen/service_pb.js";
+} from "../../../gen/raftnode/kv_pb.js";
+import type { KvResult } from "../../../gen/records/store_pb.js";
 import { reasonOf } from "../../../protocol/connect-errors.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { invalid, RaftNodeError, refuseIf } from "../../../raft/runtime/errors.js";

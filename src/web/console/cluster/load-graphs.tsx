@@ -1,6 +1,6 @@
 // Writes, latency and lag over the last minutes, one small graph each.
 
-import type { ClusterResponse } from "../../../gen/service_pb.js";
+import type { ClusterResponse } from "../../../gen/raftnode/metrics_pb.js";
 import { rough } from "../parts/format.js";
 import { type Load, recentLoad } from "./load.js";
 

@@ -1,6 +1,6 @@
 // Computes the cluster's recent load from the history that each node keeps.
 
-import type { ClusterResponse } from "../../../gen/service_pb.js";
+import type { ClusterResponse } from "../../../gen/raftnode/metrics_pb.js";
 
 const STEP_MS = 5_000;
 const STEPS = 60;

@@ -1,6 +1,6 @@
 // A table of the nodes and their main figures. On a phone, each row becomes a card.
 
-import { type ClusterResponse, type NodeReport, Role } from "../../../gen/service_pb.js";
+import { type ClusterResponse, type NodeReport, Role } from "../../../gen/raftnode/metrics_pb.js";
 import { EXPIRY_WARNING_MS } from "../../../protocol/certificate-expiry.js";
 import { count, duration } from "../parts/format.js";
 import { asSilent } from "../parts/lost-node.js";

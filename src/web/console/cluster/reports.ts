@@ -1,7 +1,7 @@
 // The metrics of all nodes of a group.
 
 import { newestLeader } from "../../../admin/find-leader.js";
-import type { ClusterResponse, Member, MetricsResponse } from "../../../gen/service_pb.js";
+import type { ClusterResponse, Member, MetricsResponse } from "../../../gen/raftnode/metrics_pb.js";
 import { metrics } from "../calls.js";
 import { type Polled, usePolled } from "../parts/use-polled.js";
 

@@ -5,7 +5,7 @@ import { checkGroups } from "../../../admin/diagnosis/check-groups.js";
 import { checkPlacement } from "../../../admin/diagnosis/check-placement.js";
 import type { Finding } from "../../../admin/diagnosis/finding.js";
 import { withoutLate } from "../../../admin/diagnosis/group-view.js";
-import type { GroupReport, ProcessesResponse } from "../../../gen/service_pb.js";
+import type { GroupReport, ProcessesResponse } from "../../../gen/raftnode/host_pb.js";
 import { deletedGroups, replicaCount } from "../../../protocol/host-reports.js";
 import { host } from "../calls.js";
 import { Findings } from "../cluster/findings.js";

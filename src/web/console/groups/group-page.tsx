@@ -2,12 +2,8 @@
 
 import { tasksOfGroup } from "../../../admin/diagnosis/database-tasks.js";
 import { leadingReport } from "../../../admin/diagnosis/group-view.js";
-import {
-  type GroupReport,
-  GroupState,
-  type MetricsResponse,
-  type ProcessesResponse,
-} from "../../../gen/service_pb.js";
+import { type GroupReport, GroupState, type ProcessesResponse } from "../../../gen/raftnode/host_pb.js";
+import type { MetricsResponse } from "../../../gen/raftnode/metrics_pb.js";
 import { host, metrics, toGroup } from "../calls.js";
 import { AsOf } from "../parts/as-of.js";
 import { DatabaseTasks } from "../parts/database-tasks.js";

@@ -1,6 +1,6 @@
 // A table of the nodes with their group counts.
 
-import { type ProcessesResponse, type ProcessReport, ProcessState } from "../../../gen/service_pb.js";
+import { type ProcessesResponse, type ProcessReport, ProcessState } from "../../../gen/raftnode/host_pb.js";
 import { count } from "../parts/format.js";
 import { asSilent } from "../parts/lost-node.js";
 import { UsageCells } from "../parts/usage-cells.js";

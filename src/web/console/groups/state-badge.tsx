@@ -1,6 +1,6 @@
 // A badge that shows the state of a group on one node.
 
-import { type GroupReport, GroupState } from "../../../gen/service_pb.js";
+import { type GroupReport, GroupState } from "../../../gen/raftnode/host_pb.js";
 
 export function StateBadge({
   report: { state, leaderId, asleep, impairment, agreement },

@@ -1,7 +1,7 @@
 // The unhealthy groups, a page at a time.
 
 import { useEffect, useState } from "preact/hooks";
-import type { GroupReport } from "../../../gen/service_pb.js";
+import type { GroupReport } from "../../../gen/raftnode/host_pb.js";
 import { host } from "../calls.js";
 import { AsOf } from "../parts/as-of.js";
 import { count } from "../parts/format.js";

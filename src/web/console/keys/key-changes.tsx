@@ -1,7 +1,7 @@
 // Shows the earlier values of a key, as far back as the store's history goes.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { KeyValue } from "../../../gen/service_pb.js";
+import type { KeyValue } from "../../../gen/raftnode/kv_pb.js";
 import { kv } from "../calls.js";
 import { count } from "../parts/format.js";
 import { useLoaded } from "../parts/use-loaded.js";

@@ -1,7 +1,8 @@
 // Shows one key: its value, metadata, history and actions.
 
 import { useEffect, useState } from "preact/hooks";
-import { type GetResponse, ReadConsistency } from "../../../gen/service_pb.js";
+import { ReadConsistency } from "../../../gen/raftnode/common_pb.js";
+import type { GetResponse } from "../../../gen/raftnode/kv_pb.js";
 import { isOutcomeUnknown, kv, messageOfWrite } from "../calls.js";
 import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { download } from "../parts/download.js";

@@ -1,6 +1,6 @@
 // Lists keys by folder, one page at a time. The contents of subfolders are skipped rather than loaded.
 
-import type { KeyValue } from "../../../gen/service_pb.js";
+import type { KeyValue } from "../../../gen/raftnode/kv_pb.js";
 import { kv } from "../calls.js";
 import { endOf } from "./key-names.js";
 import { readFresh } from "./read-fresh.js";

@@ -2,7 +2,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { useEffect, useState } from "preact/hooks";
-import { ReadConsistency } from "../../../gen/service_pb.js";
+import { ReadConsistency } from "../../../gen/raftnode/common_pb.js";
 import { reasonOf, TIMEOUT_MS } from "../calls.js";
 
 /** Longer than an election takes. */

@@ -1,7 +1,7 @@
 // The notice after a write whose outcome is unknown. The write can take effect at any time, so the key is loaded repeatedly.
 
 import { useEffect } from "preact/hooks";
-import type { GetResponse } from "../../../gen/service_pb.js";
+import type { GetResponse } from "../../../gen/raftnode/kv_pb.js";
 import { kv } from "../calls.js";
 import { count } from "../parts/format.js";
 import { usePageHold } from "../parts/page-holds.js";

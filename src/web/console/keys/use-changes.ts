@@ -2,7 +2,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { type KeyValue, type WatchEvent, WatchEvent_Kind } from "../../../gen/service_pb.js";
+import { type KeyValue, type WatchEvent, WatchEvent_Kind } from "../../../gen/raftnode/kv_pb.js";
 import { messageOf, reasonOf } from "../calls.js";
 import { pause } from "../parts/use-polled.js";
 import { peek } from "./listing.js";

@@ -2,7 +2,7 @@
 // browser opens only six connections to a node.
 
 import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
-import type { WatchResponse } from "../../../gen/service_pb.js";
+import type { WatchResponse } from "../../../gen/raftnode/kv_pb.js";
 import { kv } from "../calls.js";
 import { untilSilent } from "../parts/until-silent.js";
 import { pause } from "../parts/use-polled.js";

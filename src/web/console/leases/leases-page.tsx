@@ -1,7 +1,7 @@
 // The page for leases and locks: their holders, remaining time and waiters.
 
 import { useState } from "preact/hooks";
-import type { LeaseInfo, LeasesResponse } from "../../../gen/service_pb.js";
+import type { LeaseInfo, LeasesResponse } from "../../../gen/raftnode/kv_pb.js";
 import { durationMs } from "../../../protocol/long-duration.js";
 import { kv } from "../calls.js";
 import { visibleName } from "../keys/key-names.js";

@@ -1,7 +1,7 @@
 // Finds locks and elections by the keys of their holders and waiters. etcd's clients write `NAME/LEASE`, with the lease id in
 // hex. PlacementClient adds a suffix to that.
 
-import type { LeaseInfo } from "../../../gen/service_pb.js";
+import type { LeaseInfo } from "../../../gen/raftnode/kv_pb.js";
 
 export interface Place {
   readonly key: string;

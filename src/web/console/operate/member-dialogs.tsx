@@ -1,7 +1,7 @@
 // Dialogs for membership changes. Each explains its effect and its requirements.
 
 import { useState } from "preact/hooks";
-import type { Member } from "../../../gen/service_pb.js";
+import type { Member } from "../../../gen/raftnode/metrics_pb.js";
 import { admin } from "../calls.js";
 import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { focusOnMount } from "../parts/focus.js";

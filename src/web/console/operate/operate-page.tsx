@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import type { Member } from "../../../gen/service_pb.js";
+import type { Member } from "../../../gen/raftnode/metrics_pb.js";
 import { type ClusterState, leaderOf, membersOf } from "../cluster/reports.js";
 import { withMembers } from "../parts/format.js";
 import { LogLevel } from "./log-level.js";

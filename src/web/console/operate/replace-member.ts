@@ -6,7 +6,7 @@ import {
   type MemberAdmin,
   replaceMember as replace,
 } from "../../../admin/replace-member.js";
-import type { MembershipResponse } from "../../../gen/service_pb.js";
+import type { MembershipResponse } from "../../../gen/raftnode/admin_pb.js";
 import { admin, messageOf, metrics, reasonOf, sentence } from "../calls.js";
 import { responsesOf } from "../cluster/reports.js";
 import type { ActionContext } from "../parts/dialog.js";

@@ -1,6 +1,6 @@
 // Formats numbers, sizes and durations for display.
 
-import type { Member } from "../../../gen/service_pb.js";
+import type { Member } from "../../../gen/raftnode/metrics_pb.js";
 import { withAddresses } from "../../../protocol/node-addresses.js";
 
 const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });

@@ -1,7 +1,8 @@
 // The notice that the page has lost its node. It links the other consoles, and continues on one of them if it can.
 
 import { useEffect } from "preact/hooks";
-import type { NodeReport, ProcessReport } from "../../../gen/service_pb.js";
+import type { ProcessReport } from "../../../gen/raftnode/host_pb.js";
+import type { NodeReport } from "../../../gen/raftnode/metrics_pb.js";
 import { LOGIN_QUERY } from "../router.js";
 import { storedToken } from "../session.js";
 import { AsOf } from "./as-of.js";

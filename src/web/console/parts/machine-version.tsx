@@ -1,6 +1,6 @@
 // Shows the version of a node's typed machine beside the enabled one. They differ during an upgrade.
 
-import type { MetricsResponse } from "../../../gen/service_pb.js";
+import type { MetricsResponse } from "../../../gen/raftnode/metrics_pb.js";
 import { DATABASE_VERSION, versionLabel } from "../../../protocol/machine-version.js";
 
 export function MachineVersion({ metrics }: { readonly metrics: MetricsResponse }) {

@@ -1,6 +1,6 @@
 // Finds the consoles of the other nodes in the latest report.
 
-import type { NodeReport } from "../../../gen/service_pb.js";
+import type { NodeReport } from "../../../gen/raftnode/metrics_pb.js";
 
 /** What the node that served the page has reported about all nodes. */
 export interface Reports {

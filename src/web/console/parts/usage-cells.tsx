@@ -1,6 +1,6 @@
 // The table cells for a node's log size, free disk space and version.
 
-import type { MetricsResponse } from "../../../gen/service_pb.js";
+import type { MetricsResponse } from "../../../gen/raftnode/metrics_pb.js";
 import { bytes } from "./format.js";
 import { MachineVersion } from "./machine-version.js";
 

@@ -1,7 +1,7 @@
 // Shows the state of a typed machine, one level and one page at a time.
 
 import { useRef, useState } from "preact/hooks";
-import type { ReadStateRequest, ReadStateResponse } from "../../../gen/service_pb.js";
+import type { ReadStateRequest, ReadStateResponse } from "../../../gen/raftnode/admin_pb.js";
 import { admin, toGroup } from "../calls.js";
 import { count } from "../parts/format.js";
 import { useLoaded } from "../parts/use-loaded.js";

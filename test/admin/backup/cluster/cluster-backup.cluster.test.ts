@@ -24,7 +24,7 @@ import {
 import { withGroupSource } from "../../../../src/admin/backup/cluster/group-source.js";
 import { placeRestored } from "../../../../src/admin/backup/cluster/place-restored.js";
 import { type GroupSource, saveGroups } from "../../../../src/admin/backup/cluster/save-groups.js";
-import { GroupState, RaftHostService } from "../../../../src/gen/service_pb.js";
+import { GroupState, RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../../../server/host/shards.js";

@@ -7,7 +7,7 @@ import { saveBackup } from "../../../../src/admin/backup/backups.js";
 import { saveClusterBackup } from "../../../../src/admin/backup/cluster/cluster-backup.js";
 import { restoreIntoCluster } from "../../../../src/admin/backup/cluster/restore-into-cluster.js";
 import { defineMachine } from "../../../../src/database/index.js";
-import { RaftHostService } from "../../../../src/gen/service_pb.js";
+import { RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { crc32 } from "../../../../src/util/checksum.js";
 import { runInProcess } from "../../../cli/recorded-output.js";

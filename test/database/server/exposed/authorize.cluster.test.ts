@@ -5,7 +5,7 @@ import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { ErrorDetail_Outcome, errorDetail, type RemoteDatabase } from "../../../../src/client.js";
 import { databaseRoutes } from "../../../../src/database/server/exposed/database-service.js";
 import { checkExposure } from "../../../../src/database/server/exposed/exposure.js";
-import { DatabaseService } from "../../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../../src/gen/raftnode/database_pb.js";
 import { type ExposeConfig, RaftNodeError, type RemoteCall } from "../../../../src/index.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { listenHttp2 } from "../../../../src/raft/transport/listeners.js";

@@ -20,7 +20,7 @@ import { z } from "zod";
 import { ChangesCompacted, clusterTransport } from "../../../../src/client.js";
 import { databaseRoutes } from "../../../../src/database/server/exposed/database-service.js";
 import { checkExposure } from "../../../../src/database/server/exposed/exposure.js";
-import { DatabaseService } from "../../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../../src/gen/raftnode/database_pb.js";
 import { defineDatabase, defineDurableMachine, table } from "../../../../src/index.js";
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
 import { createToken, tokenLines } from "../../../../src/server/services/access/access-tokens.js";

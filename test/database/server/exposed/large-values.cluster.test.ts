@@ -8,7 +8,7 @@ import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { DatabaseService } from "../../../../src/gen/service_pb.js";
+import { DatabaseService } from "../../../../src/gen/raftnode/database_pb.js";
 import { defineDatabase, type ExposeConfig, table } from "../../../../src/index.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { failureOf } from "../../../support/failure.js";

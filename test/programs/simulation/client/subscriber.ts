@@ -1,7 +1,7 @@
 // Keeps a copy of the store with one watch of the product's client, which must survive the failure of any node.
 
 import { PlacementError } from "../../../../src/client/error.js";
-import { WatchEvent_Kind } from "../../../../src/gen/service_pb.js";
+import { WatchEvent_Kind } from "../../../../src/gen/raftnode/kv_pb.js";
 import type { PlacementClient } from "../../../../src/store/client/client.js";
 import type { KeyedEntry } from "../../../../src/store/client/kv.js";
 import type { WatchedChange, WatchUpdate } from "../../../../src/store/client/watch.js";

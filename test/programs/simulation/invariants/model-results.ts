@@ -2,8 +2,8 @@
 // client's transaction result matches the model at that revision.
 
 import { create, fromBinary, toBinary, toJsonString } from "@bufbuild/protobuf";
+import { RangeRequestSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import { KvCommandSchema, KvResultSchema, SessionProblem } from "../../../../src/gen/records/store_pb.js";
-import { RangeRequestSchema } from "../../../../src/gen/service_pb.js";
 import type { LogIndex } from "../../../../src/raft/core/types.js";
 import { decodeResult } from "../../../../src/store/kv/commands/kv-command.js";
 import { SKIPPED_REVISIONS } from "../../../../src/store/kv/commands/kv-restores.js";

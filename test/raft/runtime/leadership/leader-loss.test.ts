@@ -4,7 +4,7 @@
 import { createHandlerContext, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import { KvService } from "../../../../src/gen/service_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import type { RuntimeOptions } from "../../../../src/raft/runtime/runtime-options.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";

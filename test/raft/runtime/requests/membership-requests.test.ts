@@ -4,8 +4,8 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { ConfChangeV2Schema, EntryType, MessageType } from "../../../../src/gen/eraftpb_pb.js";
+import { NodeDescriptionSchema } from "../../../../src/gen/raftnode/discovery_pb.js";
 import { MembershipContextSchema } from "../../../../src/gen/records/raft_pb.js";
-import { NodeDescriptionSchema } from "../../../../src/gen/service_pb.js";
 import type { MembershipOptions } from "../../../../src/raft/runtime/membership/membership-change.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";

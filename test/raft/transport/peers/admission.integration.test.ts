@@ -6,7 +6,8 @@ import { type Client, Code, ConnectError, createClient } from "@connectrpc/conne
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { ConfChangeV2Schema } from "../../../../src/gen/eraftpb_pb.js";
-import { ErrorDetailSchema, PlacementCenterService } from "../../../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../../src/gen/raftnode/common_pb.js";
+import { PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import { checkConnection } from "../../../../src/raft/transport/peers/admission.js";
 import { encodeMessages } from "../../../../src/raft/transport/wire/envelope.js";
 import { errorOf } from "../../../support/calls.js";

@@ -2,7 +2,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { ErrorDetailSchema } from "../../../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../../src/gen/raftnode/common_pb.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import { StorageFault } from "../../../../src/raft/storage/storage-fault.js";
 import { toPeerError } from "../../../../src/raft/transport/peers/peer-errors.js";

@@ -6,11 +6,8 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type Message, MessageSchema, MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import {
-  ErrorDetailSchema,
-  GroupRejectionSchema,
-  SendRaftMessageRequestSchema,
-} from "../../../../src/gen/service_pb.js";
+import { ErrorDetailSchema } from "../../../../src/gen/raftnode/common_pb.js";
+import { GroupRejectionSchema, SendRaftMessageRequestSchema } from "../../../../src/gen/service_pb.js";
 import type { Envelope, Outcome } from "../../../../src/raft/transport/carriers/carrier.js";
 import { unknownGroup } from "../../../../src/raft/transport/group-routing.js";
 import { type TransportLimits, transportLimits } from "../../../../src/raft/transport/limits.js";

@@ -6,7 +6,10 @@ import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { recoverNode } from "../../../../src/admin/recovery/recover-node.js";
-import { RaftAdminService, SkipEntryStepRequest_Step as Step } from "../../../../src/gen/service_pb.js";
+import {
+  RaftAdminService,
+  SkipEntryStepRequest_Step as Step,
+} from "../../../../src/gen/raftnode/admin_pb.js";
 import { defineDurableMachine, defineMachine, type EmbeddedReplica, table } from "../../../../src/index.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";

@@ -9,7 +9,7 @@ import {
   EntryStanding,
   RaftAdminService,
   SkipEntryStepRequest_Step as Step,
-} from "../../../../src/gen/service_pb.js";
+} from "../../../../src/gen/raftnode/admin_pb.js";
 import { defineMachine } from "../../../../src/index.js";
 import { groupDialer } from "../../../../src/protocol/group-dialer.js";
 import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";

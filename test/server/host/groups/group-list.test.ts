@@ -4,7 +4,7 @@
 import { create } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { GroupReportSchema, GroupState } from "../../../../src/gen/service_pb.js";
+import { GroupReportSchema, GroupState } from "../../../../src/gen/raftnode/host_pb.js";
 import {
   type GroupPage,
   mergePages,

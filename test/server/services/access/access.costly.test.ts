@@ -10,16 +10,14 @@ import { Auth, Cluster, KV, Lease, Maintenance, Watch } from "../../../../src/ge
 import { Health } from "../../../../src/gen/grpc/health/v1/health_pb.js";
 import { ServerReflection } from "../../../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as ServerReflectionAlpha } from "../../../../src/gen/grpc/reflection/v1alpha/reflection_pb.js";
-import {
-  AccessService,
-  ErrorDetail_Outcome,
-  KvService,
-  PlacementCenterService,
-  RaftAdminService,
-  RaftClientService,
-  RaftHostService,
-  RaftMetricsService,
-} from "../../../../src/gen/service_pb.js";
+import { AccessService } from "../../../../src/gen/raftnode/access_pb.js";
+import { RaftAdminService } from "../../../../src/gen/raftnode/admin_pb.js";
+import { RaftClientService } from "../../../../src/gen/raftnode/client_pb.js";
+import { ErrorDetail_Outcome } from "../../../../src/gen/raftnode/common_pb.js";
+import { RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../../../src/gen/raftnode/metrics_pb.js";
+import { PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { AccessControl, type AccessControlOptions } from "../../../../src/server/services/access/access.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../../../src/server/services/access/access-policy.js";

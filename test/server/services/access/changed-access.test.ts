@@ -4,12 +4,10 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import { Code } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { Health } from "../../../../src/gen/grpc/health/v1/health_pb.js";
-import {
-  KvService,
-  PlacementCenterService,
-  RaftAdminService,
-  RaftMetricsService,
-} from "../../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../../src/gen/raftnode/admin_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
+import { RaftMetricsService } from "../../../../src/gen/raftnode/metrics_pb.js";
+import { PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { AccessControl } from "../../../../src/server/services/access/access.js";
 import { ACCESS_ROLES } from "../../../../src/server/services/access/access-policy.js";

@@ -2,7 +2,7 @@
 
 import { Code } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { KvService } from "../../../../src/gen/service_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { AccessControl } from "../../../../src/server/services/access/access.js";

@@ -3,7 +3,8 @@
 
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { KvService, PlacementCenterService } from "../../../../src/gen/service_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
+import { PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { type CallOptions, Calls } from "../../../../src/raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";

@@ -2,7 +2,8 @@
 
 import { Code, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftClientService, ReadConsistency } from "../../../../src/gen/service_pb.js";
+import { RaftClientService } from "../../../../src/gen/raftnode/client_pb.js";
+import { ReadConsistency } from "../../../../src/gen/raftnode/common_pb.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { clientRoutes } from "../../../../src/server/services/client-service.js";
 import { leaderOnly } from "../../../../src/server/services/leader/leader-only.js";

@@ -3,7 +3,7 @@
 
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { describe, expect, test, vi } from "vitest";
-import { KvService } from "../../../../src/gen/service_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
 import { ERROR_TABLE, errorDetail, toConnectError } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import { type RaftNodeErrorCode, SERVICE_REASONS } from "../../../../src/raft/runtime/outcomes.js";

@@ -2,7 +2,7 @@
 
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { KvService } from "../../../../src/gen/service_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";

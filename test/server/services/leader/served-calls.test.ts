@@ -3,7 +3,7 @@
 
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { ReadConsistency } from "../../../../src/gen/service_pb.js";
+import { ReadConsistency } from "../../../../src/gen/raftnode/common_pb.js";
 import { toConnectError } from "../../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../../src/raft/routing/errors.js";
 import type { RoutedNode } from "../../../../src/raft/routing/leader-router.js";

@@ -3,7 +3,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../../src/gen/service_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../../src/gen/raftnode/common_pb.js";
 import { ERROR_TABLE, errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { isKnownReason } from "../../../../src/raft/runtime/outcomes.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";

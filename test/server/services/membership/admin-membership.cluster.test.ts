@@ -3,7 +3,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
-import { RaftAdminService } from "../../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../../src/gen/raftnode/admin_pb.js";
 import { PROTOCOLS, refusalOf, transportTo } from "../../../support/calls.js";
 import { leaderOf, onceAllRespond, startGroup, startWords, untilAllHold } from "../../../support/nodes.js";
 

@@ -2,7 +2,7 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftMetricsService } from "../../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../../src/gen/raftnode/metrics_pb.js";
 import { newConfState } from "../../../../src/raft/core/messages.js";
 import { membershipOf } from "../../../../src/raft/runtime/membership/membership.js";
 import { ClientsAddresses } from "../../../../src/server/services/membership/clients-addresses.js";

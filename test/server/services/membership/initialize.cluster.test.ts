@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftAdminService } from "../../../../src/gen/service_pb.js";
+import { RaftAdminService } from "../../../../src/gen/raftnode/admin_pb.js";
 import { newHardState } from "../../../../src/raft/core/messages.js";
 import { bootstrapRecord, bootstrapSnapshot } from "../../../../src/raft/runtime/bootstrap/initialize.js";
 import { LmdbStorage } from "../../../../src/raft/storage/lmdb-storage.js";

@@ -3,7 +3,7 @@
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { RaftMetricsService, Role } from "../../../../src/gen/service_pb.js";
+import { RaftMetricsService, Role } from "../../../../src/gen/raftnode/metrics_pb.js";
 import { TestCluster } from "../../../store/cluster.js";
 import { clientOf } from "../../../support/client.js";
 

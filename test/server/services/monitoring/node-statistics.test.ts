@@ -2,7 +2,7 @@
 
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftMetricsService, Role } from "../../../../src/gen/service_pb.js";
+import { RaftMetricsService, Role } from "../../../../src/gen/raftnode/metrics_pb.js";
 import type { ProgressStatus } from "../../../../src/raft/core/status.js";
 import type { NodeRole } from "../../../../src/raft/runtime/status/status.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";

@@ -8,7 +8,7 @@ import {
   type MetricsRequest,
   MetricsResponseSchema,
   RaftMetricsService,
-} from "../../../../src/gen/service_pb.js";
+} from "../../../../src/gen/raftnode/metrics_pb.js";
 import { requireReachable } from "../../../../src/server/services/membership/reachability.js";
 import { clusterReport } from "../../../../src/server/services/monitoring/cluster-report.js";
 import { queryOptions } from "../../../../src/server/services/query-peer.js";

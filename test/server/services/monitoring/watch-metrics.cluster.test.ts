@@ -1,6 +1,6 @@
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { RaftMetricsService, Role } from "../../../../src/gen/service_pb.js";
+import { RaftMetricsService, Role } from "../../../../src/gen/raftnode/metrics_pb.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { errorOf, PROTOCOLS, refusalOf, transportTo } from "../../../support/calls.js";
 import { startGroup } from "../../../support/nodes.js";

@@ -4,11 +4,8 @@ import { type DescMethod, toJsonString } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, test } from "vitest";
-import {
-  MetricsResponseSchema,
-  RaftHostService,
-  RaftMetricsService,
-} from "../../../../src/gen/service_pb.js";
+import { RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
+import { MetricsResponseSchema, RaftMetricsService } from "../../../../src/gen/raftnode/metrics_pb.js";
 import { defineDatabase, table } from "../../../../src/index.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { readLocalToken } from "../../../../src/server/security/local-token.js";

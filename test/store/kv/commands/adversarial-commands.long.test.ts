@@ -11,7 +11,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnSchema, type RequestOpSchema } from "../../../../src/gen/etcd/rpc_pb.js";
-import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
+import { TxnRequestSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/store/client/kv.js";
 import {
   encodeAllowFormat,

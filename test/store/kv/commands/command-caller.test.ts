@@ -4,8 +4,9 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { Permission_Type } from "../../../../src/gen/etcd/auth_pb.js";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
+import { WriteIdSchema } from "../../../../src/gen/raftnode/common_pb.js";
+import { TxnRequestSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import { Denial, KvCallerSchema, type KvResult } from "../../../../src/gen/records/store_pb.js";
-import { TxnRequestSchema, WriteIdSchema } from "../../../../src/gen/service_pb.js";
 import { withCaller } from "../../../../src/store/kv/commands/command-caller.js";
 import {
   decodeResult,

@@ -3,12 +3,12 @@
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnSchema } from "../../../../src/gen/etcd/rpc_pb.js";
-import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import {
   DeleteRangeRequestSchema,
   KeyRangeSchema,
   TxnRequestSchema,
-} from "../../../../src/gen/service_pb.js";
+} from "../../../../src/gen/raftnode/kv_pb.js";
+import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import type { KeySelection } from "../../../../src/store/client/key-space.js";
 import { WHOLE_STORE } from "../../../../src/store/client/key-space.js";
 import { operationMessage, type TxnStep } from "../../../../src/store/client/kv.js";

@@ -11,8 +11,8 @@ import {
   type RangeResponse,
   RangeResponseSchema,
 } from "../../../../src/gen/etcd/rpc_pb.js";
+import { KeyValueSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import { type KvRecord, KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
-import { KeyValueSchema } from "../../../../src/gen/service_pb.js";
 import { readEtcdRange } from "../../../../src/store/etcd/etcd-reads.js";
 import { etcdRangeQuery, etcdSpan, isPlainGet } from "../../../../src/store/kv/commands/kv-etcd-range.js";
 import { keyText } from "../../../../src/store/kv/kv-key.js";

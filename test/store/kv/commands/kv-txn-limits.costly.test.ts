@@ -11,8 +11,8 @@ import {
   RangeRequest_SortTarget,
   type RequestOpSchema,
 } from "../../../../src/gen/etcd/rpc_pb.js";
+import { Compare_Relation, TxnRequestSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
-import { Compare_Relation, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/store/client/kv.js";
 import {
   decodeResult,

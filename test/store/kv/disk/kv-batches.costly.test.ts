@@ -8,7 +8,7 @@ import { create } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
-import { DeleteRangeRequestSchema, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
+import { DeleteRangeRequestSchema, TxnRequestSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import type { Command } from "../../../../src/raft/runtime/ports/state-machine.js";
 import { encodeDeleteRange, encodeEtcdTxn, encodeTxn } from "../../../../src/store/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";

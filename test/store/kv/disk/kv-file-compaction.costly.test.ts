@@ -7,7 +7,7 @@ import { basename, join } from "node:path";
 import { setImmediate } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { WriteIdSchema } from "../../../../src/gen/service_pb.js";
+import { WriteIdSchema } from "../../../../src/gen/raftnode/common_pb.js";
 import {
   encodeAllowFormat,
   encodeDelete,

@@ -1,7 +1,7 @@
 // Watches in KvService: defaults, response sizes, and ending on a node that receives no more changes.
 
 import { expect, onTestFinished, test, vi } from "vitest";
-import type { WatchEvent, WatchRequest } from "../../../../src/gen/service_pb.js";
+import type { WatchEvent, WatchRequest } from "../../../../src/gen/raftnode/kv_pb.js";
 import { encodeSet } from "../../../../src/store/kv/commands/kv-command.js";
 import { outcomeOf } from "../../../support/calls.js";
 import { firstOf } from "../../../support/iteration.js";

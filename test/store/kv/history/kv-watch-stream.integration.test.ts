@@ -3,7 +3,7 @@
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { KvService } from "../../../../src/gen/service_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";

@@ -4,14 +4,14 @@ import { getEventListeners } from "node:events";
 import { create } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
-import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import {
   KeyRangeSchema,
   type WatchEvent,
   WatchEvent_Kind,
   WatchEventSchema,
   type WatchResponse,
-} from "../../../../src/gen/service_pb.js";
+} from "../../../../src/gen/raftnode/kv_pb.js";
+import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { UNLIMITED_MEMORY } from "../../../../src/rpc/memory/reservation.js";
 import { KvHistory, type KvHistoryLimits } from "../../../../src/store/kv/history/kv-history.js";
 import {

@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { KeyRangeSchema } from "../../../../src/gen/service_pb.js";
+import { KeyRangeSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import { KvWatchers } from "../../../../src/store/kv/history/kv-watchers.js";
 import { keyRangeProblem, keySpan } from "../../../../src/store/kv/kv-key-range.js";
 import { propertyRuns } from "../../../support/property.js";

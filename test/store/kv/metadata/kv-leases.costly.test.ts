@@ -5,8 +5,8 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
+import { TxnRequestSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import { KvLeaseSchema } from "../../../../src/gen/records/store_pb.js";
-import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import {
   decodeResult,
   encodeAllowFormat,

@@ -4,13 +4,9 @@
 import { create, fromBinary } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
+import { type WriteId, WriteIdSchema } from "../../../../src/gen/raftnode/common_pb.js";
+import { type TxnRequest, TxnRequestSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import { KvSessionSchema, KvStoreStateSchema, SessionProblem } from "../../../../src/gen/records/store_pb.js";
-import {
-  type TxnRequest,
-  TxnRequestSchema,
-  type WriteId,
-  WriteIdSchema,
-} from "../../../../src/gen/service_pb.js";
 import {
   decodeResult,
   encodeAllowFormat,

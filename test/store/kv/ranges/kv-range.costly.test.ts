@@ -8,7 +8,7 @@ import {
   type KeyRange,
   KeyRangeSchema,
   TxnRequestSchema,
-} from "../../../../src/gen/service_pb.js";
+} from "../../../../src/gen/raftnode/kv_pb.js";
 import { encodeTxn } from "../../../../src/store/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
 import { keyRangeProblem, keySpan, prefixSpan } from "../../../../src/store/kv/kv-key-range.js";

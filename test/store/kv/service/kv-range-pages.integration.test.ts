@@ -3,8 +3,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
+import { RangeRequestSchema } from "../../../../src/gen/raftnode/kv_pb.js";
 import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
-import { RangeRequestSchema } from "../../../../src/gen/service_pb.js";
 import { encodeDelete, encodeSet } from "../../../../src/store/kv/commands/kv-command.js";
 import { keyText } from "../../../../src/store/kv/kv-key.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";

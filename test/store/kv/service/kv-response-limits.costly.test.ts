@@ -4,7 +4,6 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import {
   Compare_Relation,
   KeyValueSchema,
@@ -15,7 +14,8 @@ import {
   type WatchEvent,
   WatchEventSchema,
   WatchResponseSchema,
-} from "../../../../src/gen/service_pb.js";
+} from "../../../../src/gen/raftnode/kv_pb.js";
+import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/store/client/kv.js";
 import { decodeResult, encodeSet, encodeTxn } from "../../../../src/store/kv/commands/kv-command.js";
 import { txnProblem } from "../../../../src/store/kv/commands/kv-service-txn.js";

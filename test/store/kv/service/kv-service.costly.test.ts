@@ -2,7 +2,7 @@
 
 import type { CallOptions } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { ReadConsistency } from "../../../../src/gen/service_pb.js";
+import { ReadConsistency } from "../../../../src/gen/raftnode/common_pb.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import { encodeAllowFormat, encodeSet } from "../../../../src/store/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";

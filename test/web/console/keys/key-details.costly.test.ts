@@ -1,6 +1,6 @@
 import type { ConnectRouter } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { AccessService } from "../../../../src/gen/service_pb.js";
+import { AccessService } from "../../../../src/gen/raftnode/access_pb.js";
 import { type ConsolePage, openConsole } from "../support/console-page.js";
 import { startStore } from "../support/console-store.js";
 import { all, fire, nameOf, textOf } from "../support/dom.js";

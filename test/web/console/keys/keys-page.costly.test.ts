@@ -1,7 +1,8 @@
 // Tests the keys page against an in-memory store. Edits must not be lost, and must not overwrite the writes of other clients.
 
 import { expect, test } from "vitest";
-import { AccessService, KvService } from "../../../../src/gen/service_pb.js";
+import { AccessService } from "../../../../src/gen/raftnode/access_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
 import { toConnectError } from "../../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../../src/raft/routing/errors.js";
 import { type ConsolePage, openConsole, outOfReach } from "../support/console-page.js";

@@ -2,7 +2,8 @@
 
 import { type Client, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished } from "vitest";
-import { AccessService, KvService } from "../../../../src/gen/service_pb.js";
+import { AccessService } from "../../../../src/gen/raftnode/access_pb.js";
+import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
 import { kvRoutes } from "../../../../src/store/kv/service/kv-service.js";
 import { NOTHING, startMemoryNode } from "../../../store/memory-node.js";
 
