@@ -1,5 +1,5 @@
 // What each format of typed machines enables. A setup entry enables a format once every member supports it, and the commands before
-// that entry are applied as earlier versions applied them. docs/internals/file-formats.md describes the bytes.
+// that entry are applied by the rules of the format before. docs/internals/file-formats.md describes the bytes.
 
 import { DATABASE_VERSION, NEWEST_FORMAT } from "../protocol/machine-version.js";
 
@@ -33,7 +33,7 @@ const FORMATS = [
       "parsedBy",
       // Idempotency keys do not age when the time jumps.
       "keyClock",
-      // Handlers can call the methods of a Map that Node.js 20 lacks.
+      // Handlers can call the methods of a Map from after ES2023, such as `getOrInsert`.
       "newerMapMethods",
       // A stack overflow or a failed allocation is not the outcome of a command.
       "runtimeLimits",
@@ -43,7 +43,7 @@ const FORMATS = [
       "migrationNames",
       // Enabling a later format does not record the fields of `initial` again.
       "lastingFields",
-      // No member derives idempotency keys from the order of a call's commands, as the version with format 2 did.
+      // No member derives idempotency keys from the order of a call's commands, as one of format 2 may.
       "unnumberedKeys",
     ],
   },

@@ -15,7 +15,7 @@ export class RuntimeLimitExceeded extends Error {
     readonly index: LogIndex,
     command: string,
     override readonly cause: Error,
-    /** Whether an earlier version of the library may have run the command. Those record neither its success nor its failure. */
+    /** Whether the command is from before format 3, when a node may have run it and recorded neither its success nor its failure. */
     readonly isOfEarlierFormat: boolean,
   ) {
     const advice = isOfEarlierFormat

@@ -33,7 +33,7 @@ const RECORD = /^([0-9]{1,20})=([0-9a-f]{16})\.([0-9]{1,20})$/;
 
 /**
  * Formats the membership index and each node's folder id and term, as in `57;1=0011223344556677.9,2=8899aabbccddeeff.9`. The time
- * of a recovery follows after another semicolon, where earlier versions ignore it.
+ * of a recovery follows after another semicolon.
  */
 export function formatRecords({ asOf, folders, recoveredAt }: FolderRecords): string {
   const sorted = [...folders].sort(([one], [other]) => (one < other ? -1 : 1));

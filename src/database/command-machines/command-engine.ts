@@ -158,7 +158,7 @@ export class CommandEngine implements Engine, EngineStatus {
     const { backend, context } = this;
     const { ledger } = backend;
     const namesParser = hasFeature(ledger.format, "parsedBy");
-    // Earlier versions of the library do not recognise such an entry.
+    // Before format 3, such an entry is no command.
     if (entry.parsedBy !== undefined && !namesParser) return Buffer.from(NOT_A_COMMAND);
     if (backend.initial?.isUnsaved() === true) this.#requestSnapshot();
     const command = this.definition.commands.get(entry.name);

@@ -126,7 +126,7 @@ export class CommandSubmitter implements Submitter {
   }
 }
 
-/** Asks `newest` and its predecessors. Earlier versions of the library have recorded only the hashes of what a schema produced. */
+/** Asks `newest` and its predecessors. A ledger of format 1 has only the hashes of what a schema produced. */
 export async function isRetryIn(
   newest: Machine | undefined,
   { ofParsed, ofPassed }: Fingerprints,

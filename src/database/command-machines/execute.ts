@@ -50,7 +50,7 @@ export function execute(
     if (limit !== undefined)
       throw new RuntimeLimitExceeded(index, name, limit, !hasFeature(format, "runtimeLimits"));
     const message = reportFailure(logger, { command: name, index }, thrown);
-    // The ledger of format 1 stores the message, so it must be the one that earlier versions stored.
+    // The ledger of format 1 stores the message, so a replay must produce the same text.
     return (
       Outcome.failed + (isBounded ? message.slice(0, MAX_MESSAGE_LENGTH) : describeThrown(thrown, messageOf))
     );

@@ -15,7 +15,7 @@ import { type Fields, setField } from "../protocol/values/object-kinds.js";
 
 keepByteOrderMarks();
 
-/** Newer versions refuse to read deeper messages. */
+/** protobuf-es refuses to read deeper messages. */
 const MAX_DEPTH = 100;
 
 /** @throws if the input is invalid, or if some versions would read it differently */

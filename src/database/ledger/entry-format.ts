@@ -8,14 +8,14 @@ import { FINGERPRINT_BYTES } from "./fingerprint.js";
 
 const COMMAND = 0xc1;
 const ENABLE_VERSION = 0xc2;
-/** Earlier versions ignore this entry. A zero byte follows, which tells it from text in UTF-8. */
+/** A zero byte follows, which tells it from text in UTF-8. */
 const SETUP_OF_FORMAT_1 = 0xc3;
 const COMMAND_WITH_FINGERPRINT = 0xc4;
 /** A version of 2 bytes follows, and then a command. */
 const PARSED_BY = 0xc5;
 const PARSED_BY_BYTES = 3;
 
-/** A setup entry that enables a format is a command without a session, so that earlier versions stop at it instead of diverging. */
+/** A setup entry that enables a format is a command without a session, so that a node without that format stops at it instead of diverging. */
 const SETUP_ID: WriteId = { session: "\0".repeat(16), sequence: 0n, finishedBelow: 0n, knownRevision: 0n };
 const SETUP_NAME = /^\(format (\d+) of a newer raft-node\)$/;
 const MIGRATION_NAME = /^\(migration to version (\d+)\)$/;

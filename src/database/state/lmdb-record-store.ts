@@ -36,7 +36,7 @@ const FREE_SPACE_MARGIN_BYTES = 64 * MIB;
 interface About {
   readonly format: number;
   readonly appliedIndex: string;
-  /** Earlier versions ignore it. */
+  /** A file may lack it until its next write. */
   readonly owner?: { readonly clusterId: string; readonly groupId: string } | undefined;
 }
 

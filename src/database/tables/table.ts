@@ -217,7 +217,7 @@ export class RecordTable implements Table<unknown, unknown> {
     }
   }
 
-  /** An entry of an earlier format only warns, because it must have the same outcome as in earlier versions. */
+  /** An entry of an earlier format only warns, because a replay must give the outcome that was acknowledged. */
   readonly #onMistake = (problem: string): void => {
     if (this.#records.ignoresMistakes?.() !== true) throw new TypeError(problem);
     if (this.#hasWarned) return;

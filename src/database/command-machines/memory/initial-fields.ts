@@ -79,7 +79,7 @@ export class InitialFields {
     }
   }
 
-  /** In format 1, replicas may disagree on what is recorded, because earlier versions ignore setup entries. */
+  /** In format 1, replicas may disagree on what is recorded, because a replica may have ignored its setup entries. */
   forgetRecorded(): void {
     this.#recorded = new Set();
   }

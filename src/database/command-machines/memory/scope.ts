@@ -16,7 +16,7 @@ export interface Scope {
 }
 
 export interface Writer {
-  /** A command of an earlier format must be applied with the faults that earlier versions had. */
+  /** A command of an earlier format must be applied by the rules of that format, faults included. */
   readonly format: number;
   /**
    * Returns what the state stores in place of a value from the handler.

@@ -278,7 +278,7 @@ export class Migrator implements CommandFormats {
   }
 
   #isCurrent({ version, lastCommandIndex }: Pick<MigrationEntry, "version" | "lastCommandIndex">): boolean {
-    // The ledger's index is lower if an operator has skipped a command that an earlier version counted as failed.
+    // The ledger's index is lower if an operator has skipped a command that counted as failed before format 3.
     return version > this.allowed && lastCommandIndex >= this.state.backend.ledger.lastCommandIndex;
   }
 

@@ -52,7 +52,7 @@ export function fieldOf(row: object, field: string): unknown {
 }
 
 /**
- * Returns undefined if the row is not in the index. That includes a row that only inherits a field, as in every earlier version:
+ * Returns undefined if the row is not in the index. That includes a row that only inherits a field. This must not change:
  * all leaders must agree on the records that a row has.
  */
 export function encodeFields({ fields, nulls }: IndexSpec, row: unknown): string | undefined {

@@ -1,5 +1,5 @@
-// Enables the format that unique indexes and `nulls: "first"` need, because a leader with an earlier version of raft-node would not
-// maintain them. Only a release that declares one does so, and all other databases can still go back to such a version.
+// Enables the format that unique indexes and `nulls: "first"` need, because a leader without that format would not
+// maintain them. Only a release that declares one does so.
 
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { delay } from "../../../util/delay.js";
