@@ -206,7 +206,7 @@ export const SetCommandSchema: GenMessage<SetCommand> = /*@__PURE__*/
  */
 export type GrantLeaseCommand = Message<"raftnode.records.v1.GrantLeaseCommand"> & {
   /**
-   * Leaders of earlier versions send 0, and the store derives an id from the log index.
+   * If it is 0, as old logs may have it, the store derives an id from the log index.
    *
    * @generated from field: uint64 lease_id = 1;
    */
@@ -1260,7 +1260,7 @@ export type KvStoreState = Message<"raftnode.records.v1.KvStoreState"> & {
   revisionTimes: KvRevisionTime[];
 
   /**
-   * Absent in a snapshot, and in a file that no node of this version has written yet. Earlier versions ignore it.
+   * Absent in a snapshot. A file may lack it until its next write.
    *
    * @generated from field: raftnode.records.v1.KvOwner owner = 23;
    */

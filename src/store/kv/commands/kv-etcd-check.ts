@@ -42,8 +42,8 @@ export const COMPARED = {
 } as const;
 
 /**
- * Validates a range request. Ranges in a transaction are only checked before it is proposed, because earlier versions let invalid
- * sort options into the log.
+ * Validates a range request. Ranges in a transaction are only checked before it is proposed, because old logs can hold invalid
+ * sort options, which must still apply.
  */
 export function etcdRangeProblem({ key, sortOrder, sortTarget }: RangeRequest): string | undefined {
   if (key.length === 0) return KEY_NOT_PROVIDED;

@@ -59,7 +59,7 @@ export function isPlainGet(request: RangeRequest): boolean {
 }
 
 /**
- * An unknown sort target means the key, and an unknown order is ascending: earlier versions let both into the log.
+ * An unknown sort target means the key, and an unknown order is ascending, because old logs can hold both.
  * @param entryBytes see RangeQuery
  */
 export function etcdRangeQuery(request: RangeRequest, entryBytes: number): RangeQuery {

@@ -18,7 +18,7 @@ import { compareModRevision } from "./kv-restores.js";
 import { newResult } from "./kv-result.js";
 import type { KvView } from "./kv-view.js";
 
-/** Earlier versions do not know the field, so it has no effect in their formats. */
+/** The field has no effect before command format 5. */
 export function binaryKeyOf({ binaryKey }: SetCommand, format: number): Uint8Array | undefined {
   return hasFeature(format, "binaryKeys") && binaryKey?.length !== 0 ? binaryKey : undefined;
 }

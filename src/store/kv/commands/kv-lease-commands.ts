@@ -28,7 +28,7 @@ export function grantLease(view: KvView, command: GrantLeaseCommand, index: bigi
   return create(KvResultSchema, { revision, leaseId });
 }
 
-/** Leaders choose a random id. Those of earlier versions left the choice to this rule. */
+/** Leaders choose a random id. This rule applies to a command without one, which old logs can hold. */
 function idFromIndex({ leases, restoredRevisions }: KvView, index: bigint): bigint {
   let id = index + SKIPPED_REVISIONS * BigInt(restoredRevisions.length);
   while (leases.get(id) !== undefined) id += 1n;

@@ -46,7 +46,7 @@ export class KvStore implements TableFile {
   /** Called before a read throws the fault of a damaged row or page. */
   onDamage: ((fault: unknown) => void) | undefined;
   readonly #lmdb: StateEnvironment;
-  /** A table is created when it is first needed, so that earlier versions can open the file until then. */
+  /** A table is created when it is first needed, so that the file keeps its earlier format until then. */
   readonly #tables = new Map<TableName, StateTable>();
   readonly #readArena = new RecordArena();
   readonly #watchdogMs: number;

@@ -46,7 +46,7 @@ export interface KvHistoryLimits {
 }
 
 export const DEFAULT_HISTORY_LIMITS: KvHistoryLimits = { maxRevisions: 1_000_000, maxBytes: 1024 ** 3 };
-/** Additional limits while disk space is short, or while the index is in memory because a member runs an earlier version. */
+/** Additional limits while disk space is short, or while the index is in memory because command format 5 is not enabled yet. */
 const TIGHT_LIMITS: KvHistoryLimits = { maxRevisions: 100_000, maxBytes: 32 * 1024 ** 2 };
 
 const CACHE_BYTES = 8 * 1024 * 1024;
@@ -327,7 +327,7 @@ export class KvHistory {
     };
   }
 
-  /** Earlier versions stored a very large revision without the records that it replaced, and began their history with it. */
+  /** The history of an old file can begin with a very large revision that lacks the records that it replaced. */
   #incompleteUpTo(compacted: bigint): bigint {
     const { log } = this.#versions;
     const first = log.pageAfter("")?.changes ?? [];

@@ -18,7 +18,7 @@ export interface TableSummary {
   readonly changeLogBytes: number;
 }
 
-/** Which tables the file may have. Earlier versions reject a file with a table that they do not know. */
+/** Which tables the file may have. A reader of an earlier format rejects a file with a table that it does not know. */
 export interface PersistentTables {
   readonly changeLog: boolean;
   readonly indexes: boolean;
