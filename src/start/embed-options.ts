@@ -16,7 +16,7 @@ import { HOST_OPTION_NAMES, type HostOptions } from "../server/process/host-opti
 import type { MembersOption } from "../server/process/node-options.js";
 
 /**
- * The options of `embedRaftNode` for a state machine that works on bytes. The node creates `log`, `snapshots` and the state
+ * The options of `embedRaftNode` for a state machine of your own. The node creates `log`, `snapshots` and the state
  * machine's folder in `dataDir`.
  */
 export interface EmbedOptions<M extends StateMachine>

@@ -24,7 +24,7 @@ export function embedRaftNode<M extends Machine>(
   options: EmbedMachineOptions<M> | WithAddresses<EmbedMachineOptions<M>>,
 ): Promise<EmbeddedReplica<M>>;
 /**
- * Starts a node with a state machine that works on bytes. If it fails, nothing is left open.
+ * Starts a node with a state machine of your own. If it fails, nothing is left open.
  * @throws RaftNodeError `invalidArgument` for an invalid option
  * @throws TlsConfigInvalid or AccessConfigInvalid if certificates or tokens are invalid, or required but missing
  * @throws ListenError if an address cannot be bound
@@ -38,7 +38,7 @@ export function embedRaftNode<M extends StateMachine>(
 ): Promise<EmbeddedNode<M>>;
 /**
  * Combines the other two signatures. TypeScript 7 explains a wrong call only by the last one, which must therefore fit both kinds of
- * machine. For `Parameters` and `ReturnType`, it is that of a state machine that works on bytes. @hidden
+ * machine. For `Parameters` and `ReturnType`, it is that of a state machine of your own. @hidden
  */
 export function embedRaftNode<M extends StateMachine, Typed = unknown>(
   options: [Typed] extends [Machine]

@@ -16,7 +16,7 @@ import { HOST_OPTION_NAMES, type HostOptions } from "../server/process/host-opti
 import type { IdOption, MembersOption } from "../server/process/node-options.js";
 
 /**
- * The options of `startRaftHost` for state machines that work on bytes. All groups share one log in `dataDir`, and `groups/7`
+ * The options of `startRaftHost` for state machines of your own. All groups share one log in `dataDir`, and `groups/7`
  * holds the snapshots and state of group 7.
  */
 export interface RaftHostOptions<M extends StateMachine> extends HostOptions {

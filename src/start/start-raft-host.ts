@@ -72,7 +72,7 @@ import {
  */
 export function startRaftHost<M extends Machine>(options: MachineHostOptions<M>): Promise<MachineHost<M>>;
 /**
- * Starts a node whose groups run state machines that work on bytes, and opens the groups in its folder. A group that cannot be
+ * Starts a node whose groups run state machines of your own, and opens the groups in its folder. A group that cannot be
  * opened does not affect the others, and `groups()` reports why.
  * @throws the same errors as `embedRaftNode`, for problems that affect all groups. Nothing is left open.
  */

@@ -1,4 +1,4 @@
-// Parses JSON whose keys come from users. In Node.js 24 and 26, `JSON.parse` can return a key with an escape as another key that
+// Parses JSON whose keys come from users. In Node.js 26, `JSON.parse` can return a key with an escape as another key that
 // the process has seen before: after `{"a":0,"\\":0}`, the second key of `{"a":0,"\n":0}` is a backslash. See
 // https://github.com/nodejs/node/issues/63785.
 

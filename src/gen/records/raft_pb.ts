@@ -118,7 +118,7 @@ export const MembershipRecordSchema: GenMessage<MembershipRecord> = /*@__PURE__*
   messageDesc(file_records_raft, 2);
 
 /**
- * The state that is kept after a replica is deleted. Empty if its log was damaged, or if an older version deleted it.
+ * The state that is kept after a replica is deleted. It may be empty, as when its log was damaged.
  *
  * @generated from message raftnode.records.v1.Tombstone
  */

@@ -125,7 +125,7 @@ export const MEMBER_REMEDIES = {
   },
   missedMove: {
     when: "a voter has missed the move of another, and the two elect no leader",
-    see: "operate/troubleshooting.md#a-node-is-stuck",
+    see: "operate/troubleshooting.md#a-node-has-missed-a-move",
     // No step starts a node at another address, so only a person can follow this.
     options: (former = "OLD-ADDRESS", current = "NEW-ADDRESS", outdated = "HOST:PORT") => [
       option`${CHECK_AGAIN}, and start the voters that are down, if you can`,

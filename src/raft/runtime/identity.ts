@@ -43,7 +43,7 @@ export async function adoptIdentity(node: StartingNode): Promise<void> {
 
 /**
  * Describes a state of another owner.
- * @param found undefined for a new state, a restored backup, or a file of an earlier version. Such a state is accepted.
+ * @param found undefined for a new state, a restored backup, or a file that records no owner. Such a state is accepted.
  * @param formerClusterIds `recover` can give a cluster a new id, but cannot open the states of its groups
  */
 export async function foreignState(

@@ -63,7 +63,6 @@ export class FolderLock {
     if (server !== undefined) return new FolderLock(file, server);
     const claim = file + FILE_ENDING;
     const pipe = process.platform === "win32" ? await listen(pipeOf(claim)) : undefined;
-    // Earlier versions read only the description of the process.
     const description = { ...(await describeProcess(process.pid)), ...(pipe && { hasPipe: true }) };
     await writeFile(claim, JSON.stringify(description), { flag: "wx" }).catch((error: unknown) => {
       pipe?.close();

@@ -10,7 +10,7 @@ import type { EmbedContext, RaftGroup } from "../embedded-node.js";
 import type { StoreRules } from "../security/access.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 
-/** The options of one Raft group with a state machine that works on bytes. */
+/** The options of one Raft group with a state machine of your own. */
 export interface GroupOptions<M extends StateMachine> {
   /**
    * Opens the state machine in its own folder. The node closes it. An in-memory state machine can ignore the folder:

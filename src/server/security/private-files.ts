@@ -15,7 +15,7 @@ const OWN_NAME =
   /^(log|snapshots|groups|applied|applying|diverged|disk-probe|log-level|local\.token|skipped-entries\.json|(lock|split|refused-split|recovery)-.+)$/;
 
 /**
- * Closes a data folder, also one of an earlier version. If it holds anything else, as `.` does, only the node's entries are closed.
+ * Closes a data folder, also an existing one. If it holds anything else, as `.` does, only the node's entries are closed.
  * @param stateDir the folder of the state, relative to `dataDir`
  * @returns whether other users have lost a right
  */

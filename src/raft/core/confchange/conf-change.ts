@@ -148,7 +148,7 @@ export function confChangeProposal(change: ConfChange | ConfChangeV2): Message {
 export function decodeConfChange(entryType: EntryType, data: Uint8Array): ConfChangeV2 {
   const change = asV2(parse(entryType, data));
   requireKnown(change);
-  // Older versions and raft-rs do not know this field, and every node must apply the same change.
+  // raft-rs does not know this field, and every node must apply the same change.
   for (const single of change.changes) delete single.changeType;
   // The decoder returns views into its input.
   change.context = new Uint8Array(change.context);

@@ -22,7 +22,7 @@ export function hardStateAtStart(stored: HardState, log: RaftLog, config: Config
  * change as committed could campaign with a membership that is two changes old, whose majorities need not overlap the current ones.
  *
  * The change is committed, because a leader appends a change only after it has applied all earlier ones, and up to the last change
- * this log equals the log of the leader that appended it (paper §5.3). Earlier releases and raft-rs follow the same rule. Recovering
+ * this log equals the log of the leader that appended it (paper §5.3). raft-rs follows the same rule. Recovering
  * a group or restoring a backup appends no change.
  *
  * Only the entries after `known` are read. Each Ready with entries carries the commit index, so these are the entries that were

@@ -9,7 +9,7 @@ import { BOOTSTRAP_INDEX } from "../membership/membership.js";
 /** 48 bits of a digest, then a bit that is set if there was an initial state. */
 export type BootstrapId = bigint;
 
-/** The id of a replica that waits to be added, or whose group was bootstrapped by an older version or another implementation. */
+/** The id of a replica that waits to be added, or whose group records no id, as when another implementation has bootstrapped it. */
 export const NO_BOOTSTRAP_ID: BootstrapId = 0n;
 /** Sent by a node that supports bootstrap ids, but whose group predates them. */
 export const UNRECORDED_BOOTSTRAP_ID: BootstrapId = 1n;

@@ -100,7 +100,7 @@ export async function initialize(
   }
   const { membership } = context.peers;
   if (membership.voters.length > 0) return requireSame(membership, wanted);
-  // Validate only now: a group created by an earlier version may have addresses that are now invalid, and repeating the call must
+  // Validate only now: an existing group may have stored addresses that fail this check, and repeating the call must
   // still succeed.
   for (const member of members)
     requireAddress(member.id, member.address, (address) => context.addressProblem(address));

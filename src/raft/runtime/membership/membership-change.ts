@@ -130,7 +130,7 @@ function checkAddress(
   change: MembershipChange,
   { membership, addressProblem }: MembershipFacts,
 ): void {
-  // An earlier version may have accepted an address that is invalid now: the member may keep it.
+  // A stored address may fail this check, and its member may keep it.
   if (!isSameAddress(membership.addresses.get(id), address)) requireAddress(id, address, addressProblem);
   for (const [owner, used] of membership.addresses) {
     if (isSameAddress(used, address) && owner !== id && !releasesAddress(owner, address, change)) {

@@ -27,7 +27,7 @@ export interface Membership {
   readonly autoLeave: boolean;
   /** The `host:port` of each member whose address is known. */
   readonly addresses: ReadonlyMap<NodeId, string>;
-  /** Identifies the group's initial members and state. Absent if an older version bootstrapped the group. */
+  /** Identifies the group's initial members and state. Absent if the group's log records none. */
   readonly bootstrapId?: bigint;
 }
 

@@ -177,7 +177,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     if (this.records.all.get(index)?.automatic === true) return true;
     const exceeded = this.#exceeded?.index === this.#held?.index ? this.#exceeded : undefined;
     if ((exceeded === undefined && !isOutOfReach) || !this.#mark.excludes(index)) return false;
-    // An earlier version, which writes no mark, may have run just before this process. It cannot have passed a later format.
+    // A command before machine format 3 may have run just before this process started, without leaving a mark.
     return exceeded?.isOfEarlierFormat === false || index > this.#lastIndexAtStart;
   }
 

@@ -158,7 +158,7 @@ function requireMembers(members: readonly Member[], moving: readonly MemberAddre
   if (members.some(({ id }) => id === 0n)) {
     throw invalid("a member has no id: ids are 1 or higher");
   }
-  // Only new addresses are checked, because an earlier version may have accepted addresses that are invalid now.
+  // Only new addresses are checked, because a member may keep a stored address that is invalid.
   for (const { id, address } of moving) {
     const problem = addressProblem(address);
     if (problem !== undefined) {

@@ -174,7 +174,7 @@ export function isEqualCandidate({ log, settings }: RaftState, message: Message)
   return isSameLog && settings.priority === priorityOf(message);
 }
 
-/** raft-rs: `get_priority`. Older nodes set only the unsigned field. */
+/** raft-rs: `get_priority`. A foreign member may set only the unsigned field. */
 function priorityOf(message: Message): bigint {
   return message.priority !== 0n ? message.priority : message.deprecatedPriority;
 }
