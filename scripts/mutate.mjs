@@ -66,7 +66,9 @@ async function mutate(part, mutated, { again, every }) {
       console.error(`these tests fail without any change:\n${failures.join("\n")}`);
       return undefined;
     }
-    console.log(`${part.sources}: ${mutants.length} mutants in ${mutated.size} files, ${count} tests`);
+    console.log(
+      `${part.sources.join(", ")}: ${mutants.length} mutants in ${mutated.size} files, ${count} tests`,
+    );
     const results = [];
     for (const file of mutated) {
       const ofFile = mutants.filter((mutant) => mutant.file === file);
@@ -90,7 +92,7 @@ function conclude(results, files) {
   const explanations = readExplanations(join(root, EXPLANATIONS));
   console.log(renderSummary(results, explanations));
   const problems = PARTS.flatMap((part) => {
-    const ofPart = results.filter(({ file }) => file.startsWith(`${part.sources}/`));
+    const ofPart = results.filter(({ file }) => isAmong(part.sources, file));
     const isWhole = mutableFiles(part).every((file) => files.has(file));
     return ofPart.length === 0 ? [] : problemsOf(part, ofPart, explanations, isWhole);
   });
@@ -107,7 +109,7 @@ function problemsOf(part, results, explanations, isWhole) {
   }
   // The score of a few files says little about the whole.
   if (!isWhole || score(results) >= part.minScore) return [];
-  return [`tests detect less than ${100 * part.minScore} % of the mutants of ${part.sources}`];
+  return [`tests detect less than ${100 * part.minScore} % of the mutants of ${part.sources.join(", ")}`];
 }
 
 async function runMutants(bench, mutants, noticed) {
@@ -154,7 +156,7 @@ function writeReport(file, results) {
 }
 
 function mutableFiles({ sources, notMutated }) {
-  return filesUnder(sources, ".ts").filter((file) => !isAmong(notMutated, file));
+  return sources.flatMap((folder) => filesUnder(folder, ".ts")).filter((file) => !isAmong(notMutated, file));
 }
 
 function isAmong(paths, file) {
@@ -167,7 +169,7 @@ function targetFiles(target) {
     .split(sep)
     .join("/");
   const files = PARTS.flatMap(mutableFiles).filter((file) => isAmong([path], file));
-  const folders = PARTS.map(({ sources }) => sources).join(" or ");
+  const folders = PARTS.flatMap(({ sources }) => sources).join(" or ");
   if (files.length === 0) console.error(`${target} matches no file in ${folders} that can be mutated`);
   return files;
 }

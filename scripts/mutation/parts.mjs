@@ -8,7 +8,7 @@
  */
 export const PARTS = [
   {
-    sources: "src/raft/core",
+    sources: ["src/raft/core"],
     // This file checks the core from outside in every test, so its bugs are not bugs of the core.
     notMutated: ["src/raft/core/raft/invariants.ts"],
     tests: ["test/raft/core", "test/raft/scenarios"],
@@ -17,7 +17,7 @@ export const PARTS = [
     env: { STORM_SEEDS: "8", PROPERTY_RUNS: "200" },
   },
   {
-    sources: "src/raft/runtime",
+    sources: ["src/raft/runtime"],
     notMutated: [],
     tests: ["test/raft/runtime"],
     // It covers all code, so it would slow down every survivor.
@@ -25,16 +25,21 @@ export const PARTS = [
     minScore: 0.87,
   },
   {
-    sources: "src/client",
+    sources: ["src/client", "src/database/client", "src/store/client"],
     // It needs real connections.
     notMutated: ["src/client/client-dialer.ts"],
-    tests: ["test/client", "test/database/protocol/values/library-limits.test.ts"],
+    tests: [
+      "test/client",
+      "test/database/client",
+      "test/store/client",
+      "test/database/protocol/values/library-limits.test.ts",
+    ],
     notRun: [],
     env: { PROPERTY_RUNS: "20" },
     minScore: 0.76,
   },
   {
-    sources: "src/store/kv",
+    sources: ["src/store/kv"],
     // A mutant of the first two could delete files. The tests for the others are in another folder, or are not run here.
     notMutated: [
       "src/store/kv/disk",
@@ -59,7 +64,7 @@ export const PARTS = [
     minScore: 0.86,
   },
   {
-    sources: "src/database/engine",
+    sources: ["src/database/engine"],
     // The tests of the first reload modules, and those of the others need real nodes.
     notMutated: [
       "src/database/engine/requests/local-proposal.ts",

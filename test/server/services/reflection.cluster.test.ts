@@ -161,7 +161,7 @@ describe("server reflection", () => {
 
   test("finds the file of every symbol that the descriptors declare", async () => {
     const { leader } = await startGroup(1);
-    const services = ["raftnode.v1.KvService", "grpc.health.v1.Health"];
+    const services = ["raftnode.v1.RaftMetricsService", "raftnode.v1.ErrorDetail", "grpc.health.v1.Health"];
     const described = await reflect(
       leader,
       "v1",
@@ -176,7 +176,10 @@ describe("server reflection", () => {
       symbolsOf(file).map((symbol) => ({ symbol, file: file.proto.name })),
     );
     expect(expected).toContainEqual({ symbol: "raftnode.v1.ROLE_LEADER", file: "raftnode/metrics.proto" });
-    expect(expected).toContainEqual({ symbol: "raftnode.v1.WatchEvent.KIND_SET", file: "raftnode/kv.proto" });
+    expect(expected).toContainEqual({
+      symbol: "raftnode.v1.ErrorDetail.OUTCOME_UNKNOWN",
+      file: "raftnode/common.proto",
+    });
     const queries = expected.map(({ symbol: value }) => ({ case: "fileContainingSymbol" as const, value }));
     const responses = await reflect(leader, "v1", "gRPC", queries);
     const found = responses.map((response, at) => ({
@@ -190,15 +193,15 @@ describe("server reflection", () => {
     "finds files by name and by symbol, and reports missing ones",
     forAllVersions(async (leader, version, protocol) => {
       const symbols = [
-        "raftnode.v1.KvService",
-        "raftnode.v1.KvService.Get",
-        ".raftnode.v1.GetRequest",
-        "raftnode.v1.GetRequest.consistency",
-        "raftnode.v1.Compare",
-        "raftnode.v1.WatchEvent.Kind",
+        "raftnode.v1.RaftAdminService",
+        "raftnode.v1.RaftAdminService.Compact",
+        ".raftnode.v1.SkipEntryRequest",
+        "raftnode.v1.SkipEntryRequest.index",
+        "raftnode.v1.EntryStanding",
+        "raftnode.v1.SkipEntryStepRequest.Step",
       ];
       const responses = await reflect(leader, version, protocol, [
-        { case: "fileByFilename", value: "raftnode/kv.proto" },
+        { case: "fileByFilename", value: "raftnode/admin.proto" },
         ...symbols.map((value) => ({ case: "fileContainingSymbol" as const, value })),
       ]);
       const first = responses[0]?.messageResponse;
@@ -208,7 +211,7 @@ describe("server reflection", () => {
 
       const missing = await reflect(leader, version, protocol, [
         { case: "fileByFilename", value: "nowhere.proto" },
-        { case: "fileContainingSymbol", value: "raftnode.v1.KvService.Nothing" },
+        { case: "fileContainingSymbol", value: "raftnode.v1.RaftAdminService.Nothing" },
         { case: "fileContainingSymbol", value: "raftnode.v1.Role.ROLE_LEADER" },
         { case: "fileContainingSymbol", value: "" },
         {
