@@ -15,6 +15,12 @@ const STEPS = [
     find: "  await leader.compact();\n",
     replace: "  await leader.formats.require(NEWEST_FORMAT);\n$&",
   },
+  {
+    step: "pass an id from newChildId to splitGroup as child",
+    paths: ["docs/reference/groups.md"],
+    find: "id: command.newGroup",
+    replace: "child: command.newGroup",
+  },
 ];
 
 /** @throws if a step changes nothing in one of its files, because it is then outdated */

@@ -82,8 +82,8 @@ export type MachineHost<M extends Machine = Machine> = RaftHost<
 export interface SplitGroupOptions {
   /** The group whose command is being applied. */
   readonly parent: IdOption;
-  /** The id of the new group. It must be unique in the cluster and the same on every member, so include it in the command. */
-  readonly id: IdOption;
+  /** The id of the new group, from `newChildId(parent)`. It must be the same on every member, so include it in the command. */
+  readonly child: IdOption;
   /** The part of the parent's state that moves, as the body of a snapshot. */
   readonly state: SnapshotBody;
 }
@@ -113,15 +113,15 @@ export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends 
    * Creates a group with the voters and learners of `parent`, from inside the parent's `apply`. The command is not acknowledged
    * before the new group is durable here, even if the promise is not awaited. A state machine that writes to disk must await it
    * before it deletes the part that moves. If the command is applied again, the new group stays as it is.
-   * @throws RaftNodeError `invalidArgument` outside of the parent's `apply`. If the promise rejects, the parent fails here.
+   * @throws RaftNodeError `invalidArgument` outside of the parent's `apply`. If the promise rejects, as for a `child` that is not
+   *   from `newChildId(parent)`, the parent fails here.
    */
   splitGroup(options: SplitGroupOptions): Promise<void>;
   /**
-   * Resolves if no known node has or had a group with this id. Call it before you propose a split, whose parent would otherwise
-   * fail on such an id. It does not reserve the id.
-   * @throws RaftNodeError `invalidArgument` if the id is used, `deadlineExceeded` if a node does not respond
+   * Returns an unused id for one split of `parent`. It is random, so it needs no other node. It is at least 2^63, so keep it as a
+   * bigint or a string.
    */
-  requireFreeGroupId(id: IdOption): Promise<void>;
+  newChildId(parent: IdOption): GroupId;
   /** Returns a group, or undefined if it is not open in this process. */
   group(id: IdOption): Group | undefined;
   /** Returns the status of all groups in this process, ordered by id. */

@@ -20,15 +20,16 @@ import { peerRoutes } from "../server/group/peer-routes.js";
 import { GROUP_ZERO, roleOf } from "../server/group-zero.js";
 import { Directory } from "../server/host/directory/directory.js";
 import { MAX_ZONE_LENGTH } from "../server/host/directory/entries.js";
+import { wasSplitEarlier } from "../server/host/earlier-split.js";
 import { GroupDeletions } from "../server/host/group-deletions.js";
-import { requireFreeGroupId, searchGroupId } from "../server/host/group-id-search.js";
 import { GroupSummaries } from "../server/host/group-summaries.js";
+import { isChildId, newChildId } from "../server/host/groups/child-id.js";
 import type { GroupView } from "../server/host/groups/group-view.js";
 import { type HostedGroup, HostedGroups } from "../server/host/groups/hosted-groups.js";
 import { LeaderBalance } from "../server/host/groups/leader-balance.js";
 import { ReplicaRequests } from "../server/host/groups/replica-requests.js";
 import { ReplicaRestores } from "../server/host/groups/restore-replica.js";
-import { splitGroup } from "../server/host/groups/split.js";
+import { type Split, splitGroup } from "../server/host/groups/split.js";
 import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "../server/host/host-services.js";
 import {
   HEALTH_WATCH_PATH,
@@ -63,6 +64,7 @@ import {
   RAFT_HOST_OPTION_NAMES,
   type RaftHost,
   type RaftHostOptions,
+  type SplitGroupOptions,
 } from "./raft-host.js";
 
 /**
@@ -154,20 +156,18 @@ export async function startRaftHost<M extends StateMachine>(
       id: host.options.id,
       clusterId: host.options.clusterId,
       createGroup,
-      splitGroup: ({ parent, id, state }) => {
-        if (state === undefined)
-          throw invalid("state is missing: pass the part of the parent's state that moves");
+      newChildId: (parent) => newChildId(readGroupId(parent, invalid)),
+      splitGroup: (given) => {
+        const { parent, id, state } = readSplit(given);
         return splitGroup(host, groups, {
-          parent: readGroupId(parent, invalid),
-          id: readGroupId(id, invalid),
+          parent,
+          id,
           state,
-          deletion: () => directory.deletionOf(readGroupId(id, invalid)),
-          search: () => searchGroupId({ host, directory, replicas }, readGroupId(id, invalid)),
+          deletion: () => directory.deletionOf(id),
+          ownsId: async (child) => isChildId(parent, id) || wasSplitEarlier({ host, replicas }, child),
           openMachine: (group, dir) => planOf(group).kind.openStateMachine(dir),
         });
       },
-      requireFreeGroupId: async (id) =>
-        requireFreeGroupId({ host, directory, replicas }, readGroupId(id, invalid)),
       group: (id) => groups.find(readGroupId(id, invalid))?.open?.group,
       groups: views,
       removeGroup: async (id) => groups.remove(readGroupId(id, invalid)),
@@ -296,6 +296,14 @@ function serveGroups<M extends StateMachine>(
     files: consoleFiles("groups", host.options.console),
     isHiddenWithoutToken: (call) => isHiddenHealthWatch(call, groups),
   });
+}
+
+function readSplit(options: SplitGroupOptions): Split {
+  const { parent, child, state } = options;
+  if (child === undefined && "id" in options)
+    throw invalid("the option id of splitGroup is now child: take it from host.newChildId(parent)");
+  if (state === undefined) throw invalid("state is missing: pass the part of the parent's state that moves");
+  return { parent: readGroupId(parent, invalid), id: readGroupId(child, invalid), state };
 }
 
 function bootstrapOf(

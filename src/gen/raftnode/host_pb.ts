@@ -819,7 +819,7 @@ export type ProbeGroupResponse = Message<"raftnode.v1.ProbeGroupResponse"> & {
   deletedIndex: bigint;
 
   /**
-   * Identifies how the group of an open replica began. 0 if it is unknown.
+   * Identifies how the group of an open or removed replica began. 0 if it is unknown.
    *
    * @generated from field: fixed64 bootstrap_id = 8;
    */

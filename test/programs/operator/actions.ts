@@ -5,6 +5,7 @@ import { join } from "node:path";
 import type { Finding } from "../../../src/admin/diagnosis/finding.js";
 import type { GroupId } from "../../../src/raft/core/types.js";
 import { LOG_FILE } from "../../../src/raft/storage/storage-files.js";
+import { newChildId } from "../../../src/server/host/groups/child-id.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { Backups } from "./backups.js";
 import { type Cluster, Violation } from "./cluster.js";
@@ -232,11 +233,10 @@ export class Actions {
     if (replicas.length === 0 || this.#cluster.isDatabase) return;
     const parent = this.#random.pick(replicas);
     this.#lastGroup += 1n;
-    this.#ledger.parents.set(this.#lastGroup, parent.groupId);
-    this.operator.note(`split group ${parent.groupId} into ${this.#lastGroup}`);
-    await parent
-      .write(`split ${this.#lastGroup}`)
-      .catch((error: Error) => this.operator.note(`  ${error.message}`));
+    const child = newChildId(parent.groupId, this.#lastGroup);
+    this.#ledger.parents.set(child, parent.groupId);
+    this.operator.note(`split group ${parent.groupId} into ${child}`);
+    await parent.write(`split ${child}`).catch((error: Error) => this.operator.note(`  ${error.message}`));
   }
 
   async #delete(group: GroupId): Promise<void> {

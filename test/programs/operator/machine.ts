@@ -114,8 +114,7 @@ export class Machine {
         ? startRaftHost({ ...options, machine: WORD_DATABASE, group: () => database })
         : startRaftHost<ShardMachine>({
             ...options,
-            group: (parent, host) =>
-              shard((child, state) => void host.splitGroup({ parent, id: child, state })),
+            group: (parent, host) => shard((child, state) => void host.splitGroup({ parent, child, state })),
           }));
       running = this.host;
     }

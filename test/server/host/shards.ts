@@ -1,6 +1,7 @@
 // Processes whose groups hold words and can split, on real files and sockets.
 
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
+import { newChildId } from "../../../src/server/host/groups/child-id.js";
 import type { RaftHost } from "../../../src/start/raft-host.js";
 import type { TestAddress } from "../../support/nodes.js";
 import { startHost } from "../../support/nodes.js";
@@ -8,10 +9,13 @@ import { temporaryFolder } from "../../support/temporary-folder.js";
 
 type ShardHost = RaftHost<MemoryStateMachine<Shard>>;
 
+/** The group that is split off group 1. */
+export const CHILD = newChildId(1n, 2n);
+
 /** The new group for each part, as a corrected program would choose it. */
 export const splitIds = new Map<string, bigint>();
 
-/** A set of words. The command `split` moves those from "m" on to the group with the next id, or the one that `splitIds` names. */
+/** A set of words. The command `split` moves those from "m" on to the group `CHILD`, or the one that `splitIds` names. */
 class Shard implements MemoryState {
   words: string[] = [];
 
@@ -31,7 +35,7 @@ class Shard implements MemoryState {
     this.words = this.words.filter((word) => word < "m");
     void this.host.splitGroup({
       parent: this.id,
-      id: splitIds.get(part.join()) ?? this.id + 1n,
+      child: splitIds.get(part.join()) ?? CHILD,
       state: Buffer.from(upper),
     });
   }

@@ -41,7 +41,7 @@ export class ReplicaRequests {
       deletedTerm: logs.tombstoneOf(group)?.term ?? 0n,
       deletedIndex: logs.tombstoneOf(group)?.lastIndex ?? 0n,
       membership: membership?.voters.length ? membershipMessage(membership) : undefined,
-      bootstrapId: membership?.bootstrapId ?? NO_BOOTSTRAP_ID,
+      bootstrapId: (membership ?? logs.tombstoneOf(group))?.bootstrapId ?? NO_BOOTSTRAP_ID,
       hasInitialState: hasInitialState(membership?.bootstrapId ?? NO_BOOTSTRAP_ID),
     });
   }

@@ -3,11 +3,10 @@
 import { createHash } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { ProbeGroupResponse } from "../../../gen/raftnode/host_pb.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import {
+  type BootstrapId,
   bootstrapIdOf,
-  NO_BOOTSTRAP_ID,
   splitStateId,
 } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import type { InitialMember } from "../../../raft/runtime/bootstrap/initialize.js";
@@ -22,11 +21,10 @@ import { groupFolder } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
-export interface GroupIdSearch {
-  /** The responses of the nodes that have or had a replica with the id. */
-  readonly found: readonly ProbeGroupResponse[];
-  /** Why other nodes have not responded. */
-  readonly problems: readonly string[];
+export interface ChildGroup {
+  readonly id: GroupId;
+  readonly members: readonly InitialMember[];
+  readonly bootstrapId: BootstrapId;
 }
 
 export interface Split {
@@ -35,8 +33,8 @@ export interface Split {
   readonly state: SnapshotBody;
   /** Returns the record of the new group's id, if a group with that id is deleted in the whole cluster. */
   readonly deletion?: () => { readonly bootstrapId: bigint } | undefined;
-  /** Asks the other nodes for a group with the new id. */
-  readonly search?: () => Promise<GroupIdSearch>;
+  /** Whether no other group can have the id. Default: the caller knows that. */
+  readonly ownsId?: (child: ChildGroup) => Promise<boolean>;
   /** Opens a new state machine in a folder. */
   readonly openMachine?: (id: GroupId, dir: string) => StateMachine | Promise<StateMachine>;
 }
@@ -69,7 +67,9 @@ export function splitGroup<M extends StateMachine>(
 ): Promise<void> {
   const { parent, id } = split;
   if (id === parent || roleOf(id).isPermanent)
-    throw invalid(`group ${parent} cannot be split into group ${id}: choose an unused id`);
+    throw invalid(
+      `group ${parent} cannot be split into group ${id}: take the id from host.newChildId(${parent})`,
+    );
   const started = groups.find(parent)?.open?.started;
   if (started === undefined) throw invalid(`group ${parent} is not open on this node`);
   return started.node.internals.extendApply(async () => {
@@ -77,11 +77,16 @@ export function splitGroup<M extends StateMachine>(
     if (!members.some((member) => member.id === host.options.id)) return;
     const mustMatch = isFirstApplication(started) || host.splits.isRefused(parent, id);
     const part = digested(split.state);
-    if (mustMatch && (await isUsedElsewhere(host, split, members)))
-      await refuse(host, split, "another group has or had this id");
+    const child: ChildGroup = { id, members, bootstrapId: bootstrapIdOfChild(parent, members) };
+    if ((await split.ownsId?.(child)) === false)
+      await refuse(
+        host,
+        split,
+        `this id is not from host.newChildId(${parent}), and another group may have it`,
+      );
     await createChild(host, groups, { ...split, state: part.body }, members);
     if (!mustMatch) return;
-    if (!isOwnChild(host, groups, split, members))
+    if (!isOwnChild(host, groups, split, child))
       await refuse(host, split, "another group has or had this id");
     const digest = await part.digest();
     const isSecond = (await host.splits.firstPart(parent, id, digest)) !== digest;
@@ -138,7 +143,7 @@ async function refuse({ splits }: HostProcess, { parent, id }: Split, problem: s
   await splits.refuse(parent, id);
   throw new SplitFailed(
     id,
-    `${problem}, so the part that moves would be lost: make apply choose an unused id for this command, and restart every node`,
+    `${problem}, so the part that moves would be lost: make apply pass an unused id from host.newChildId for this command, the same on every node, and restart them`,
   );
 }
 
@@ -154,30 +159,14 @@ function isFirstApplication({ node, lastIndexAtStart }: StartedNode): boolean {
 function isOwnChild<M extends StateMachine>(
   { logs }: HostProcess,
   groups: HostedGroups<M>,
-  { parent, id, deletion }: Split,
-  members: readonly InitialMember[],
+  { deletion }: Split,
+  { id, bootstrapId }: ChildGroup,
 ): boolean {
-  const expected = bootstrapIdOfChild(parent, members);
   const found = logs.tombstoneOf(id) ?? groups.find(id)?.open?.started.node.membership ?? deletion?.();
-  return (found?.bootstrapId ?? expected) === expected;
+  return (found?.bootstrapId ?? bootstrapId) === bootstrapId;
 }
 
-/** A node that does not respond cannot hold up a committed command, unless this split was refused before. */
-async function isUsedElsewhere(
-  { splits }: HostProcess,
-  { parent, id, search }: Split,
-  members: readonly InitialMember[],
-): Promise<boolean> {
-  const { found = [], problems = [] } = (await search?.()) ?? {};
-  const expected = bootstrapIdOfChild(parent, members);
-  // Version 0.14.0 tells only whether its group began with a state.
-  const isForeign = found.some(({ membership, bootstrapId, hasInitialState }) =>
-    bootstrapId === NO_BOOTSTRAP_ID ? membership !== undefined && !hasInitialState : bootstrapId !== expected,
-  );
-  return isForeign || (problems.length > 0 && splits.isRefused(parent, id));
-}
-
-function bootstrapIdOfChild(parent: GroupId, members: readonly InitialMember[]): bigint {
+function bootstrapIdOfChild(parent: GroupId, members: readonly InitialMember[]): BootstrapId {
   const idsOf = (learner: boolean): NodeId[] =>
     members.flatMap((each) => (each.learner === learner ? each.id : []));
   return bootstrapIdOf({ voters: idsOf(false), learners: idsOf(true) }, splitStateId(parent));

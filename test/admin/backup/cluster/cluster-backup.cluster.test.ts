@@ -27,7 +27,7 @@ import { type GroupSource, saveGroups } from "../../../../src/admin/backup/clust
 import { GroupState, RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
-import { type Process, start, wordsOf } from "../../../server/host/shards.js";
+import { CHILD, type Process, start, wordsOf } from "../../../server/host/shards.js";
 import { transportTo } from "../../../support/calls.js";
 import { addressesFor, startGroup } from "../../../support/nodes.js";
 import { freePorts } from "../../../support/ports.js";
@@ -366,10 +366,10 @@ test("an interrupted backup resumes, and saves a group again if it has changed s
   // The new group's members no longer show which group is its parent.
   const [, other] = await addressesFor(2);
   const learner = await start(other ?? only.at);
-  await only.host.group(2)?.write("y");
-  await only.host.group(2)?.node.addLearner(learner.at.id, learner.at.address);
+  await only.host.group(CHILD)?.write("y");
+  await only.host.group(CHILD)?.node.addLearner(learner.at.id, learner.at.address);
   await saveClusterBackup(access, backup);
-  expect(await restoredWords(backup)).toEqual([["a", "c"], ["z", "y"], ["b"]]);
+  expect(await restoredWords(backup)).toEqual([["a", "c"], ["b"], ["z", "y"]]);
 });
 
 test("a backup is not replaced by one that lacks a group, unless that was deleted or is left out", async () => {
@@ -414,8 +414,8 @@ test.each(["before", "after"])(
         parallel: 1,
       });
     });
-    expect(saved).toEqual([1n, 5n, 1n, 2n]);
-    expect(await restoredWords(backup)).toEqual([["a"], ["z"], ["b"]]);
+    expect(saved).toEqual([1n, 5n, 1n, CHILD]);
+    expect(await restoredWords(backup)).toEqual([["a"], ["b"], ["z"]]);
   },
 );
 

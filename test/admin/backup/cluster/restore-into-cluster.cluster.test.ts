@@ -11,7 +11,7 @@ import { RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { crc32 } from "../../../../src/util/checksum.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
-import { type Process, start, wordsOf } from "../../../server/host/shards.js";
+import { CHILD, type Process, start, wordsOf } from "../../../server/host/shards.js";
 import { transportTo } from "../../../support/calls.js";
 import { addressesFor, startHost } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
@@ -119,11 +119,14 @@ test("a parent that applies its split again leaves the restored group alone", as
   const only = await start(at);
   const parent = await only.host.createGroup({ id: 1, members: [at] });
   for (const word of ["a", "z", "split"]) await parent.write(word);
-  await only.host.group(2)?.write("y");
+  await only.host.group(CHILD)?.write("y");
   const file = join(temporaryFolder(), "backup");
-  await saveBackup(only.host.group(2) ?? parent, file);
-  await only.host.deleteGroup(2);
-  await restoreIntoCluster({ endpoints: at.address, deadlineMs: 20_000 }, file, { id: 2, restoredBefore: 0 });
+  await saveBackup(only.host.group(CHILD) ?? parent, file);
+  await only.host.deleteGroup(CHILD);
+  await restoreIntoCluster({ endpoints: at.address, deadlineMs: 20_000 }, file, {
+    id: CHILD,
+    restoredBefore: 0,
+  });
   await only.host.close();
   const again = await start(at, only.dataDir);
   await again.host.group(1)?.write("b");

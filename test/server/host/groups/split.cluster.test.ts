@@ -3,9 +3,11 @@
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import { newChildId } from "../../../../src/server/host/groups/child-id.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { addressesFor } from "../../../support/nodes.js";
-import { type Process, splitIds, start, wordsOf } from "../shards.js";
+import { releasedFolder } from "../../old-versions/released-folders.js";
+import { CHILD, type Process, splitIds, start, wordsOf } from "../shards.js";
 
 /** Starts group 1 with the first process as its only voter and the others as learners. */
 async function parentWithLearners(learners: number): Promise<{ voter: Process; others: Process[] }> {
@@ -24,8 +26,8 @@ test("a split reaches a learner and a member that was down until after compactio
   if (learner === undefined || away === undefined) throw new Error("expected two more members");
   await away.host.close();
   await voter.host.group(1)?.write("split");
-  expect(voter.host.groups()[1]).toMatchObject({ id: 2n, voters: [1n], learners: [2n, 3n] });
-  await voter.host.group(2)?.write("y");
+  expect(voter.host.groups()[1]).toMatchObject({ id: CHILD, voters: [1n], learners: [2n, 3n] });
+  await voter.host.group(CHILD)?.write("y");
   await voter.host.group(1)?.write("b");
   await voter.host.group(1)?.node.compact();
   const back = await start(away.at, away.dataDir);
@@ -43,11 +45,11 @@ test("a split reaches a learner and a member that was down until after compactio
 test("a replayed split neither resets the new group nor revives it after removal", async () => {
   const { voter } = await parentWithLearners(0);
   await voter.host.group(1)?.write("split");
-  await voter.host.group(2)?.write("y");
+  await voter.host.group(CHILD)?.write("y");
   await voter.host.close();
   const again = await start(voter.at, voter.dataDir);
   await expect.poll(() => wordsOf(again)).toEqual([["a"], ["z", "y"]]);
-  await again.host.removeGroup(2);
+  await again.host.removeGroup(CHILD);
   await again.host.close();
   const last = await start(voter.at, voter.dataDir);
   await last.host.group(1)?.write("b");
@@ -67,7 +69,7 @@ test("a group splits although a recovery has given its voter the address of a lo
 
 test("a split that cannot be saved is not acknowledged, and completes after a restart", async () => {
   const { voter } = await parentWithLearners(0);
-  const obstacle = join(voter.dataDir, "groups", "2");
+  const obstacle = join(voter.dataDir, "groups", `${CHILD}`);
   mkdirSync(join(voter.dataDir, "groups"), { recursive: true });
   writeFileSync(obstacle, "not a folder");
   await expect(voter.host.group(1)?.write("split")).rejects.toMatchObject({ mayBeApplied: true });
@@ -79,14 +81,14 @@ test("a split that cannot be saved is not acknowledged, and completes after a re
 
 test("a split into an empty-started group fails the parent instead of losing state", async () => {
   const { voter } = await parentWithLearners(0);
-  await (await voter.host.createGroup({ id: 2, members: [voter.at] })).write("unrelated");
+  await (await voter.host.createGroup({ id: CHILD, members: [voter.at] })).write("unrelated");
   await expect(voter.host.group(1)?.write("split")).rejects.toThrow(
     "has already started without an initial state",
   );
   expect(voter.host.groups().map(({ state }) => state)).toEqual(["failed", "running"]);
   const { lines } = await runInProcess("doctor", "--endpoints", voter.at.address);
   expect(lines.join("\n")).toMatch(
-    /group 1: failed on node 1: the split into group 2 failed.*\n.*repeats the split/,
+    /group 1: failed on node 1: the split into group \d+ failed.*\n.*repeats the split/,
   );
 });
 
@@ -94,8 +96,8 @@ test.each(["exists", "was removed"])(
   "a split into a group that began with another state and %s fails the parent, also after a restart",
   async (condition) => {
     const { voter } = await parentWithLearners(0);
-    await voter.host.createGroup({ id: 2, members: [voter.at], state: Buffer.from('["unrelated"]') });
-    if (condition === "was removed") await voter.host.removeGroup(2);
+    await voter.host.createGroup({ id: CHILD, members: [voter.at], state: Buffer.from('["unrelated"]') });
+    if (condition === "was removed") await voter.host.removeGroup(CHILD);
     await expect(voter.host.group(1)?.write("split")).rejects.toThrow("another group has or had this id");
     await voter.host.close();
     const { host } = await start(voter.at, voter.dataDir);
@@ -112,10 +114,10 @@ test("a retried split has no effect, and a second part for the same id fails the
   const { host } = await start(voter.at, voter.dataDir);
   await expect.poll(() => host.groups()[0]?.error?.message).toContain(problem);
   await host.close();
-  splitIds.set("y", 3n);
+  splitIds.set("y", newChildId(1n, 3n));
   onTestFinished(() => splitIds.clear());
   const corrected = await start(voter.at, voter.dataDir);
-  await expect.poll(() => wordsOf(corrected)).toEqual([["a"], ["z"], ["y"]]);
+  await expect.poll(() => wordsOf(corrected)).toEqual(expect.arrayContaining([["a"], ["z"], ["y"]]));
 });
 
 test("a split into the id of a deleted group that lived on other processes fails the parent", async () => {
@@ -123,33 +125,50 @@ test("a split into the id of a deleted group that lived on other processes fails
   if (first === undefined || second === undefined) throw new Error("there are two");
   const parent = await first.host.createGroup({ id: 1, members: [first.at] });
   await parent.write("z");
-  await second.host.createGroup({ id: 2, members: [second.at] });
-  await first.host.deleteGroup(2);
+  await second.host.createGroup({ id: CHILD, members: [second.at] });
+  await first.host.deleteGroup(CHILD);
   await expect(parent.write("split")).rejects.toThrow("another group has or had this id");
 });
 
-test("an id that another node uses is refused before a split, and by the split itself", async () => {
-  const peers = await addressesFor(2);
-  const [first, second] = await Promise.all(
-    peers.map((at) => start(at, undefined, undefined, undefined, peers)),
-  );
-  if (first === undefined || second === undefined) throw new Error("there are two");
-  const parent = await first.host.createGroup({ id: 1, members: [first.at] });
-  await parent.write("z");
-  await second.host.createGroup({ id: 2, members: [second.at] });
-  await expect.poll(() => first.host.requireFreeGroupId(2).catch(String)).toContain("has or had the id 2");
-  await first.host.requireFreeGroupId(3);
-  await expect(parent.write("split")).rejects.toThrow("another group has or had this id");
-  expect(first.host.group(2)).toBeUndefined();
-  await second.host.close();
-  await expect(first.host.requireFreeGroupId(3)).rejects.toThrow("a node that does not respond");
+test.each([
+  ["that the program has chosen", 9n],
+  ["for another parent", newChildId(2n, 9n)],
+])(
+  "a split into an id %s creates no group, and completes once it has an id of the library",
+  async (_, id) => {
+    const { voter } = await parentWithLearners(0);
+    splitIds.set("z", id);
+    onTestFinished(() => splitIds.clear());
+    const problem = "this id is not from host.newChildId(1)";
+    await expect(voter.host.group(1)?.write("split")).rejects.toThrow(problem);
+    await voter.host.close();
+    const { host } = await start(voter.at, voter.dataDir);
+    await expect.poll(() => host.groups()[0]?.error?.message).toContain(problem);
+    expect(host.groups()).toHaveLength(1);
+    splitIds.set("z", host.newChildId(1));
+    await host.close();
+    const corrected = await start(voter.at, voter.dataDir);
+    await expect.poll(() => wordsOf(corrected)).toEqual([["a"], ["z"]]);
+  },
+);
+
+test("a split that version 0.14.0 has applied keeps its id in a replay", async () => {
+  splitIds.set("z", 9n);
+  onTestFinished(() => splitIds.clear());
+  const [at] = await addressesFor(1);
+  const only = await start(at, releasedFolder("0.14.0", "split"));
+  await only.host.group(1)?.write("b");
+  expect(wordsOf(only)).toEqual([["a", "b"], ["z"]]);
 });
 
 test("a split outside of a command is rejected", async () => {
   const { voter } = await parentWithLearners(0);
-  const split = (parent: number, id: number) => () => voter.host.splitGroup({ parent, id, state: [] });
+  const split = (parent: number, id: number) => () => voter.host.splitGroup({ parent, child: id, state: [] });
   expect(split(1, 2)).toThrow("while the group's state machine applies a command");
-  expect(split(1, 1)).toThrow("choose an unused id");
+  expect(split(1, 1)).toThrow("take the id from host.newChildId(1)");
+  const earlier = { parent: 1, id: 2, state: [] };
+  // @ts-expect-error
+  expect(() => voter.host.splitGroup(earlier)).toThrow("is now child");
   expect(split(5, 6)).toThrow("group 5 is not open");
   expect(voter.host.groups()).toMatchObject([{ id: 1n, state: "running" }]);
 });
