@@ -1,7 +1,7 @@
 // Live configuration: programs receive a new value as soon as it is set.
 
 import type { PlacementClient } from "raft-node/client";
-import { follow } from "./follow.js";
+import { follow } from "./follow.ts";
 
 /**
  * Yields the configuration stored under `key`, immediately and after every change.

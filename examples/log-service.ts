@@ -19,10 +19,13 @@ const MAX_RECORDS = 1_000;
 /** Maps each topic to the groups that hold its partitions. The catalog itself is group 0. */
 class Catalog {
   readonly topics = new Map<string, readonly number[]>();
+  readonly #onTopic: (groups: readonly number[]) => void;
   #groups = 0;
 
   /** @param onTopic called for each new topic, and again for existing topics after a restart */
-  constructor(private readonly onTopic: (groups: readonly number[]) => void) {}
+  constructor(onTopic: (groups: readonly number[]) => void) {
+    this.#onTopic = onTopic;
+  }
 
   apply(command: Buffer) {
     const { topic, partitions } = JSON.parse(command.toString());
@@ -47,7 +50,7 @@ class Catalog {
   #add(topic: string, groups: readonly number[]) {
     this.topics.set(topic, groups);
     this.#groups = Math.max(this.#groups, ...groups);
-    this.onTopic(groups);
+    this.#onTopic(groups);
   }
 }
 
@@ -69,10 +72,13 @@ class Partition {
 }
 
 class LogService {
-  constructor(
-    private readonly host: RaftHost<Machine>,
-    private readonly members: ReadonlyMap<number, string>,
-  ) {}
+  readonly #host: RaftHost<Machine>;
+  readonly #members: ReadonlyMap<number, string>;
+
+  constructor(host: RaftHost<Machine>, members: ReadonlyMap<number, string>) {
+    this.#host = host;
+    this.#members = members;
+  }
 
   async createTopic(topic: string, partitions: number) {
     await (await this.#open(CATALOG)).write(JSON.stringify({ topic, partitions }));
@@ -97,7 +103,7 @@ class LogService {
   /** Every member makes the same call. The first call creates the group, and the others join it. */
   async #open(group: number | undefined): Promise<RaftGroup<Machine>> {
     if (group === undefined) throw new RangeError("there is no such partition");
-    return this.host.createGroup({ id: group, members: this.members });
+    return this.#host.createGroup({ id: group, members: this.#members });
   }
 
   async #groupsOf(topic: string): Promise<readonly number[]> {

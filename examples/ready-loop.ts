@@ -1,5 +1,5 @@
 // A replicated map on a bare RawNode, with LmdbStorage as its disk and SendRaftMessage as its network. docs/library/ready-loop.md explains it.
-// Start a node with `npx tsx ready-loop.ts ID=HOST:PORT`, followed by the list of the first voters if it is one of them.
+// Start a node with `node ready-loop.ts ID=HOST:PORT`, followed by the list of the first voters if it is one of them.
 
 import { randomInt, randomUUID } from "node:crypto";
 import { createServer } from "node:http2";

@@ -1,7 +1,7 @@
 // A service registry: an instance is listed while its process is alive, and clients are notified when instances join or leave.
 
 import type { Lease, PlacementClient } from "raft-node/client";
-import { follow } from "./follow.js";
+import { follow } from "./follow.ts";
 
 /**
  * Lists the instance until `revoke()` is called, or until `ttlMs` after this process dies. Register again if the lease's `signal`

@@ -4,15 +4,14 @@
 
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath, pathToFileURL } from "node:url";
+import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { createClient } from "@connectrpc/connect";
-import { buildSync } from "esbuild";
 import { ensureBuilt } from "./ensure-built.mjs";
 
 const PARTITIONS = 6;
@@ -33,7 +32,7 @@ await ensureBuilt();
 const { clusterTransport, connectDatabase } = await import("raft-node/client");
 const { RaftMetricsService } = await import("raft-node/advanced");
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
+const sources = fileURLToPath(new URL(`../examples/${example}`, import.meta.url));
 const folder = mkdtempSync(join(tmpdir(), "raft-node-example-"));
 const programs = [];
 const ending = new AbortController();
@@ -41,24 +40,6 @@ const interruption = new Promise((resolve) => {
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => resolve(1));
   process.stdout.on("error", () => resolve(1));
 });
-
-/** Compiles the example into a project of its own, which imports the package as a user does. */
-function install(entryPoints) {
-  mkdirSync(join(folder, "node_modules"));
-  symlinkSync(root, join(folder, "node_modules/raft-node"), "junction");
-  for (const path of ["node_modules/@bufbuild", "node_modules/@connectrpc", "node_modules/lmdb"])
-    symlinkSync(join(root, path), join(folder, path), "junction");
-  buildSync({
-    absWorkingDir: join(root, "examples", example),
-    entryPoints,
-    outdir: folder,
-    outExtension: { ".js": ".mjs" },
-    bundle: true,
-    format: "esm",
-    packages: "external",
-    tsconfigRaw: {},
-  });
-}
 
 async function freeAddresses(length) {
   const servers = Array.from({ length }, () => createServer().listen(0, "127.0.0.1"));
@@ -70,7 +51,7 @@ async function freeAddresses(length) {
 
 /** The program inherits no variables, because one such as LISTEN or TOKEN would configure it. Nodes keep a token in their home. */
 function start(name, file, env) {
-  const child = spawn(process.execPath, [file], {
+  const child = spawn(process.execPath, [join(sources, file)], {
     cwd: folder,
     env: { ...env, HOME: folder, USERPROFILE: folder },
   });
@@ -145,7 +126,7 @@ async function votersOf(metrics) {
 
 function startNodes(endpoints, env) {
   return endpoints.map((address, at) =>
-    start(`node ${address}`, "main.mjs", { ...env, ADVERTISE: address, DATA_DIR: `data-${at}` }),
+    start(`node ${address}`, "main.ts", { ...env, ADVERTISE: address, DATA_DIR: `data-${at}` }),
   );
 }
 
@@ -161,8 +142,7 @@ async function findLeader(metrics, nodes) {
 }
 
 async function runPlacementCenter() {
-  install(["./main.ts", "./broker.ts", "./gen/placement_pb.ts"]);
-  const { PlacementService } = await import(pathToFileURL(join(folder, "gen/placement_pb.mjs")).href);
+  const { PlacementService } = await import("../examples/placement-center/gen/placement_pb.ts");
   const endpoints = await freeAddresses(3);
   const options = { endpoints, clusterId: `example-${process.pid}`, deadlineMs: DEADLINE_MS };
   const transport = clusterTransport(options);
@@ -178,7 +158,7 @@ async function runPlacementCenter() {
   };
   const nodes = startNodes(endpoints, env);
   const brokers = ["1", "2", "3"].map((ID) =>
-    start(`broker ${ID}`, "broker.mjs", { ...env, ID, STORAGE: `writes-${ID}` }),
+    start(`broker ${ID}`, "broker.ts", { ...env, ID, STORAGE: `writes-${ID}` }),
   );
   await until("the brokers to start", () =>
     brokers.every(({ output }) => output.includes("has 0 partitions")),
@@ -212,7 +192,6 @@ async function runPlacementCenter() {
 }
 
 async function runOwnStateMachine() {
-  install(["./main.ts", "./client.ts"]);
   const endpoints = await freeAddresses(3);
   const clusterId = `example-${process.pid}`;
   const transport = clusterTransport({ endpoints, clusterId, deadlineMs: DEADLINE_MS });
@@ -220,7 +199,8 @@ async function runOwnStateMachine() {
   const runClient = async (topic, epoch) => {
     const env = { ENDPOINTS: endpoints.join(), CLUSTER_ID: clusterId };
     const options = { cwd: folder, env, signal: ending.signal };
-    const { stdout } = await promisify(execFile)(process.execPath, ["client.mjs", topic], options);
+    const args = [join(sources, "client.ts"), topic];
+    const { stdout } = await promisify(execFile)(process.execPath, args, options);
     console.log(stdout.trimEnd().replaceAll(/^/gm, "  "));
     if (!stdout.includes(`broker 1 has epoch ${epoch}\n`)) throw new Error(`broker 1 lacks epoch ${epoch}`);
   };

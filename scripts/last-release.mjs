@@ -208,9 +208,10 @@ function examplesRun(release) {
   return missing.length === 0 && run(process.execPath, [VITEST, ...args, ...files], release);
 }
 
-/** Whether more than line comments have changed since the release. */
+/** Whether more than line comments and relative imports have changed since the release. */
 function hasChanged(paths) {
-  const args = ["diff", "--exit-code", "--ignore-matching-lines=^ *//", LAST_RELEASE, "--", ...paths];
+  const ignored = ["^ *//", ' from "\\.'].map((pattern) => `--ignore-matching-lines=${pattern}`);
+  const args = ["diff", "--exit-code", ...ignored, LAST_RELEASE, "--", ...paths];
   return spawnSync("git", args, { cwd: root }).status !== 0;
 }
 

@@ -23,6 +23,7 @@ const COMPILER_OPTIONS = {
   checkJs: true,
   skipLibCheck: true,
   noEmit: true,
+  allowImportingTsExtensions: true,
   paths: { "examples/*": ["../../examples/*"] },
 };
 /** The errors of `noImplicitAny`, which JavaScript is spared: it has no annotations. */

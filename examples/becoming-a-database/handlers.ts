@@ -8,8 +8,8 @@ import {
   CreateTopicRequestSchema,
   type RegisterBrokerRequest,
   RegisterBrokerRequestSchema,
-} from "../placement-center/gen/placement_pb.js";
-import { type Broker, NO_BROKER, type Placement } from "./model.js";
+} from "../placement-center/gen/placement_pb.ts";
+import { type Broker, NO_BROKER, type Placement } from "./model.ts";
 
 const MAX_PARTITIONS = 1_000;
 const MAX_NAME_LENGTH = 249;

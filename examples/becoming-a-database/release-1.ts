@@ -5,8 +5,8 @@ import {
   BrokerSessionSchema,
   CreateTopicRequestSchema,
   RegisterBrokerRequestSchema,
-} from "../placement-center/gen/placement_pb.js";
-import { type Broker, NO_BROKER, type Placement } from "./model.js";
+} from "../placement-center/gen/placement_pb.ts";
+import { type Broker, NO_BROKER, type Placement } from "./model.ts";
 
 interface State {
   brokers: Map<number, Broker>;

@@ -1,8 +1,8 @@
 // The second release, which moved the state into tables. Its migration must not change until the state is a database.
 
 import { defineDurableMachine } from "raft-node";
-import { add, commands, tables } from "./handlers.js";
-import { machine as previous } from "./release-1.js";
+import { add, commands, tables } from "./handlers.ts";
+import { machine as previous } from "./release-1.ts";
 
 export const machine = defineDurableMachine({
   tables,

@@ -3,9 +3,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { simulate, testCluster } from "raft-node/testing";
-import { moved, moving } from "./database.js";
-import { machine as first } from "./release-1.js";
-import { machine as second } from "./release-2.js";
+import { moved, moving } from "./database.ts";
+import { machine as first } from "./release-1.ts";
+import { machine as second } from "./release-2.ts";
 
 function invariant(state: typeof moving.types.state): void {
   if (!("placements" in state)) return;

@@ -1,6 +1,6 @@
 import { setTimeout } from "node:timers/promises";
 import { CommandRejected, type LeaseRun, RaftNodeError, type RemoteDatabase } from "raft-node/client";
-import type { machine } from "./registry.js";
+import type { machine } from "./registry.ts";
 
 type Registry = Pick<RemoteDatabase<typeof machine>, "commands" | "leases">;
 type Work = (lease: LeaseRun, epoch: bigint) => Promise<void>;

@@ -1,6 +1,6 @@
 import { setTimeout } from "node:timers/promises";
 import type { LeaseRun, RemoteDatabase } from "raft-node/client";
-import type { machine } from "./shards.js";
+import type { machine } from "./shards.ts";
 
 type Shards = Pick<RemoteDatabase<typeof machine>, "commands" | "leases" | "views">;
 /** Does a short piece of a shard's work. */

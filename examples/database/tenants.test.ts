@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { expose } from "./tenants.js";
+import { expose } from "./tenants.ts";
 
 const from = (name: string) => ({ caller: { name, roles: [] }, headers: new Headers(), group: 0n });
 const input = { tenant: "tenant-b", title: "plan" };

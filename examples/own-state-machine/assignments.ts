@@ -1,7 +1,7 @@
 // The partitions of each broker, in memory. The store derives them from its topics, and streams wait here for changes.
 
 import { EventEmitter, once } from "node:events";
-import type { Topic } from "./gen/placement_pb.js";
+import type { Topic } from "./gen/placement_pb.ts";
 
 export class Assignments {
   readonly #byBroker = new Map<number, Set<string>>();

@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { resumeStream } from "raft-node/client";
-import { client } from "./connect.js";
+import { client } from "./connect.ts";
 
 const HEARTBEAT_MS = 2_000;
 const id = Number(process.argv[2] ?? 1);

@@ -1,7 +1,7 @@
 // Registers two brokers, creates the topic that its argument names, and reads it back.
 
 import { randomUUID } from "node:crypto";
-import { client } from "./connect.js";
+import { client } from "./connect.ts";
 
 const [name = "orders"] = process.argv.slice(2);
 

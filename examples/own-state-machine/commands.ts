@@ -2,7 +2,7 @@
 
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { RaftNodeError } from "raft-node";
-import { type Change, ChangeSchema } from "./gen/placement_pb.js";
+import { type Change, ChangeSchema } from "./gen/placement_pb.ts";
 
 export type Request = Exclude<Change["request"], { case: undefined }>;
 export type RequestInit = NonNullable<MessageInitShape<typeof ChangeSchema>["request"]>;

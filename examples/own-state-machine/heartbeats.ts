@@ -2,10 +2,10 @@
 
 import { Code, ConnectError, type MethodImpl } from "@connectrpc/connect";
 import { type RaftGroup, trackHeartbeats } from "raft-node";
-import { encodeCommand, FORMATS } from "./commands.js";
-import type { PlacementService } from "./gen/placement_pb.js";
-import type { Replica } from "./service.js";
-import type { Store } from "./store.js";
+import { encodeCommand, FORMATS } from "./commands.ts";
+import type { PlacementService } from "./gen/placement_pb.ts";
+import type { Replica } from "./service.ts";
+import type { Store } from "./store.ts";
 
 const TIMEOUT_MS = 10_000;
 

@@ -3,7 +3,7 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code } from "@connectrpc/connect";
 import type { Database } from "lmdb";
-import type { Request } from "./commands.js";
+import type { Request } from "./commands.ts";
 import {
   type Broker,
   type BrokerEpoch,
@@ -14,7 +14,7 @@ import {
   type RegisterBrokerRequest,
   type Topic,
   TopicSchema,
-} from "./gen/placement_pb.js";
+} from "./gen/placement_pb.ts";
 
 /** The whole replicated state. The prefix of a key says what its value is. */
 export type Rows = Database<Uint8Array, string>;

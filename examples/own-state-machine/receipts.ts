@@ -3,9 +3,9 @@
 import { createHash } from "node:crypto";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code } from "@connectrpc/connect";
-import { decodeCommand } from "./commands.js";
-import { OutcomeSchema, ReceiptSchema } from "./gen/placement_pb.js";
-import { execute, getText, type Rows, refusal } from "./placement.js";
+import { decodeCommand } from "./commands.ts";
+import { OutcomeSchema, ReceiptSchema } from "./gen/placement_pb.ts";
+import { execute, getText, type Rows, refusal } from "./placement.ts";
 
 /** A retry that arrives after this many other requests is applied again. Nodes with different values would diverge. */
 export const MAX_RECEIPTS = 100_000;

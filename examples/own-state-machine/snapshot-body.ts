@@ -4,7 +4,7 @@ import { setImmediate } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { sizeDelimitedEncode } from "@bufbuild/protobuf/wire";
 import type { SnapshotSink } from "raft-node/runtime";
-import { RowBatchSchema } from "./gen/placement_pb.js";
+import { RowBatchSchema } from "./gen/placement_pb.ts";
 
 type Row = Readonly<{ key: string; value: Uint8Array }>;
 

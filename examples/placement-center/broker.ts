@@ -3,7 +3,7 @@
 import { appendFileSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connectDatabase, type LeaseRun, RaftNodeError } from "raft-node/client";
-import type { machine } from "./machine.js";
+import type { machine } from "./machine.ts";
 
 const { ID = "1", ENDPOINTS = "127.0.0.1:7001", CLUSTER_ID, CA_FILE, TOKEN: token, STORAGE } = process.env;
 const tls = CA_FILE ? { ca: readFileSync(CA_FILE) } : undefined;

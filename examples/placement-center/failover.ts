@@ -1,6 +1,6 @@
 // The leader's background work: it moves partitions from dead brokers, and to new ones.
 
-import type { PlacementReplica } from "./machine.js";
+import type { PlacementReplica } from "./machine.ts";
 
 const POLL_MS = 100;
 

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { RaftNodeError } from "raft-node";
 import { simulate, type TestReplica, testCluster, type WorkloadContext } from "raft-node/testing";
-import { balancePartitions } from "./failover.js";
-import { machine, type Tables } from "./machine.js";
-import { type Update, watch } from "./watch.js";
+import { balancePartitions } from "./failover.ts";
+import { machine, type Tables } from "./machine.ts";
+import { type Update, watch } from "./watch.ts";
 
 type Node = TestReplica<typeof machine>;
 

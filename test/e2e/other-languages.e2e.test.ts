@@ -3,7 +3,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { createClient } from "@connectrpc/connect";
@@ -14,13 +14,12 @@ import { RaftMetricsService } from "../../src/gen/raftnode/metrics_pb.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
-import { temporaryFolder } from "../support/temporary-folder.js";
 import type { TestProcess } from "../support/test-process.js";
-import { compile, eventually, nodeVariables, run } from "./placement-example/support.js";
+import { exampleProject } from "../support/user-project.js";
+import { eventually, nodeVariables, run } from "./placement-example/support.js";
 import { runOk } from "./support.js";
 
 const { EXAMPLE_PYTHON = "", EXAMPLE_GO = "" } = process.env;
-const SOURCES = join(PROJECT_ROOT, "examples/other-languages");
 const PROTO = join(PROJECT_ROOT, "proto");
 const FILES = ["raftnode/database.proto", "raftnode/common.proto"];
 const SERVER_NAME = "db.example";
@@ -30,26 +29,20 @@ type Command = readonly [program: string, ...args: string[]];
 
 async function buildInPython(cwd: string): Promise<Command> {
   const flags = [`-I${PROTO}`, "--python_out=.", "--grpc_python_out=."];
-  cpSync(join(SOURCES, "worker.py"), join(cwd, "worker.py"));
   await execute(EXAMPLE_PYTHON, ["-m", "grpc_tools.protoc", ...flags, ...FILES], { cwd });
   return [EXAMPLE_PYTHON, "worker.py"];
 }
 
 async function buildInGo(folder: string): Promise<Command> {
   const cwd = join(folder, "go");
-  cpSync(join(SOURCES, "go"), cwd, { recursive: true });
   const buf = join(PROJECT_ROOT, "node_modules/.bin/buf");
   await execute(buf, ["generate", PROTO, ...FILES.flatMap((file) => ["--path", join(PROTO, file)])], { cwd });
   await execute(EXAMPLE_GO, ["build"], { cwd });
   return [join(cwd, "worker")];
 }
 
-/** Writes the node's program, its certificates and its tokens into the folder. */
+/** Writes the node's certificates and tokens into the folder. */
 async function installNode(folder: string): Promise<{ ca: string; token: string }> {
-  mkdirSync(join(folder, "node_modules"));
-  symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
-  symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(folder, "node_modules/zod"));
-  await compile(SOURCES, ["node"], folder);
   const { cert, key, ca } = createAuthority("authority").issue("cluster-node", { dnsName: SERVER_NAME });
   for (const [name, text] of Object.entries({ "node.crt": cert, "node.key": key, "ca.crt": ca }))
     writeFileSync(join(folder, name), text);
@@ -70,10 +63,10 @@ for (const [language, tool, build] of [
 ] as const) {
   const title = `a worker in ${language} keeps its shards through a frozen leader and an outage, until its lease ends`;
   test.skipIf(tool === "")(title, async () => {
-    const folder = temporaryFolder();
+    const folder = exampleProject("other-languages");
     const [[program, ...args], { ca, token }] = await Promise.all([build(folder), installNode(folder)]);
     const endpoints = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
-    const startNode = (address: string) => run(folder, ["node.mjs"], nodeVariables(address, endpoints));
+    const startNode = (address: string) => run(folder, ["node.ts"], nodeVariables(address, endpoints));
     const startWorker = (WORKER: string) =>
       run(folder, args, { WORKER, ENDPOINTS: endpoints.join(), SERVER_NAME, TOKEN: token }, program);
     const nodes = endpoints.map(startNode);

@@ -151,12 +151,11 @@ test.each(["npm", "pnpm"] as const)(
       packageManager(name, target.folder)("add", `raft-node@file:${archive}`, ...specs);
     }
 
-    // The compiler stands in for tsx, and checks the types too.
     const compiler = join(PROJECT_ROOT, "node_modules/typescript/bin/tsc");
-    const build = `node '${compiler}' --module nodenext --target es2023 --strict --types node --skipLibCheck`;
+    const flags =
+      "--noEmit --allowImportingTsExtensions --module nodenext --target es2023 --strict --types node --skipLibCheck";
     const script = (running?.commands ?? "")
-      .replace(/^cp .*$/m, `$&\n${build} own-state-machine/*.ts`)
-      .replaceAll(/--import tsx (\S+)\.ts/g, "$1.js")
+      .replace(/^cp .*$/m, `$&\nnode '${compiler}' ${flags} own-state-machine/*.ts`)
       .replaceAll("127.0.0.1:700", `127.0.0.1:${await freeDecade()}`);
     const options = { cwd: target.folder, path: dirname(process.execPath), timeoutMs: 300_000 };
     const { status, output } = await runScript(`${script}wait`, options);

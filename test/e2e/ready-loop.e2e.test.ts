@@ -1,12 +1,9 @@
 // Runs examples/ready-loop.ts unmodified as separate processes, and types into them.
 
 import { once } from "node:events";
-import { symlinkSync } from "node:fs";
-import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { type Client, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { build } from "esbuild";
 import { expect, onTestFinished, test } from "vitest";
 import { ConfChangeType, ConfChangeV2Schema, MessageSchema, MessageType } from "../../src/gen/eraftpb_pb.js";
 import { PlacementCenterService } from "../../src/gen/service_pb.js";
@@ -16,9 +13,8 @@ import { listenHttp2 } from "../../src/raft/transport/listeners.js";
 import { rawCluster } from "../../src/testing/raw/raw-cluster.js";
 import { freePorts } from "../support/ports.js";
 import { startProcess } from "../support/processes.js";
-import { PROJECT_ROOT } from "../support/source-files.js";
-import { temporaryFolder } from "../support/temporary-folder.js";
 import type { TestProcess } from "../support/test-process.js";
+import { exampleProject } from "../support/user-project.js";
 
 const headers = { "raft-cluster-id": "map" };
 
@@ -29,25 +25,13 @@ interface Example {
 }
 
 async function installExample(voters = [1, 2, 3]): Promise<Example> {
-  const cwd = temporaryFolder();
-  symlinkSync(join(PROJECT_ROOT, "node_modules"), join(cwd, "node_modules"), "junction");
-  const dist = (path: string): string => join(PROJECT_ROOT, "dist", path);
-  await build({
-    entryPoints: [join(PROJECT_ROOT, "examples/ready-loop.ts")],
-    outfile: join(cwd, "ready-loop.mjs"),
-    alias: { "raft-node/core": dist("core/index.js"), "raft-node/runtime": dist("runtime.js") },
-    external: [dist("*")],
-    bundle: true,
-    format: "esm",
-    packages: "external",
-    tsconfigRaw: {},
-  });
+  const cwd = exampleProject();
   const ports = await freePorts(4);
   const addressOf = (id: number): string => `127.0.0.1:${ports[id - 1]}`;
   const memberOf = (id: number): string => `${id}=${addressOf(id)}`;
   const start = (id: number): TestProcess => {
     const firstVoters = voters.includes(id) ? [voters.map(memberOf).join()] : [];
-    return startProcess(["ready-loop.mjs", memberOf(id), ...firstVoters], { cwd, stdin: true });
+    return startProcess(["ready-loop.ts", memberOf(id), ...firstVoters], { cwd, stdin: true });
   };
   return { start, addressOf };
 }

@@ -4,13 +4,14 @@
 import { execFileSync, spawnSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { buildSync, transformSync } from "esbuild";
+import { transformSync } from "esbuild";
 import { describe, expect, test } from "vitest";
 import { newNormalEntry } from "../../src/raft/core/messages.js";
 import { MEMBERS, openLog, writeOf } from "../raft/storage/support.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { exampleProject } from "../support/user-project.js";
 import { saveFiles } from "./script.js";
 
 function newProject(): string {
@@ -142,16 +143,7 @@ test("the function in docs/library/runtime.md waits for a learner, and is safe t
 });
 
 function runExampleTests(path: string): string {
-  const project = newProject();
-  buildSync({
-    entryPoints: [join(PROJECT_ROOT, "examples", path)],
-    outfile: join(project, "tests.mjs"),
-    bundle: true,
-    format: "esm",
-    packages: "external",
-    tsconfigRaw: {},
-  });
-  return runTests(project, "tests.mjs");
+  return runTests(exampleProject(), path);
 }
 
 test("the recipe for tenants passes the tests of its hook", () => {
@@ -197,21 +189,12 @@ describe("the placement center and its earlier releases", () => {
     edits: Record<string, (code: string) => string> = {},
     ...words: string[]
   ): string {
-    const project = newProject();
-    cpSync(join(PROJECT_ROOT, "examples"), project, { recursive: true });
-    const folder = join(project, "becoming-a-database");
+    const folder = join(exampleProject(), "becoming-a-database");
     cpSync(join(folder, "release-1.ts"), join(folder, "deployed.ts"));
-    const useCopy = (code: string): string => code.replace("./release-1.js", "./deployed.js");
+    const useCopy = (code: string): string => code.replace("./release-1.ts", "./deployed.ts");
     for (const [name, edit] of Object.entries({ ...edits, [UPGRADE]: useCopy }))
       writeFileSync(join(folder, name), edit(readFileSync(join(folder, name), "utf8")));
-    buildSync({
-      entryPoints: [join(folder, file)],
-      outfile: join(folder, "tests.mjs"),
-      bundle: true,
-      format: "esm",
-      packages: "external",
-    });
-    return runTests(folder, ...words, "tests.mjs");
+    return runTests(folder, ...words, file);
   }
 
   test("passes its own tests", () => {

@@ -1,5 +1,5 @@
 import { defineDatabase } from "raft-node";
-import { changeStock } from "./stock.js";
-import { tables } from "./tables.js";
+import { changeStock } from "./stock.ts";
+import { tables } from "./tables.ts";
 
 export const machine = defineDatabase({ tables, commands: { changeStock } });

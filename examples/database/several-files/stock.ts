@@ -1,6 +1,6 @@
 import type { CommandContext } from "raft-node";
 import { z } from "zod";
-import type { Tables } from "./tables.js";
+import type { Tables } from "./tables.ts";
 
 const Change = z.strictObject({ product: z.string(), by: z.number().int() });
 
