@@ -1,6 +1,6 @@
 // The loads of the benchmark `steady`. Each one tries to outrun a part that cleans up, or that limits a backlog.
 
-import type { CompactionOptions } from "../../src/raft/runtime/snapshots/snapshotting.js";
+import type { CompactionOptions } from "../../src/raft/runtime/snapshots/compaction-options.js";
 
 export const MIB = 1024 ** 2;
 

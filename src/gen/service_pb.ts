@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file service.proto.
  */
 export const file_service: GenFile = /*@__PURE__*/
-  fileDesc("Cg1zZXJ2aWNlLnByb3RvEgtyYWZ0bm9kZS52MSJVChZTZW5kUmFmdE1lc3NhZ2VSZXF1ZXN0Eg8KB21lc3NhZ2UYASADKAwSKgoGZ3JvdXBzGAIgAygLMhoucmFmdG5vZGUudjEuR3JvdXBNZXNzYWdlcyIyCg1Hcm91cE1lc3NhZ2VzEhAKCGdyb3VwX2lkGAEgASgEEg8KB21lc3NhZ2UYAiADKAwiSAoXU2VuZFJhZnRNZXNzYWdlUmVzcG9uc2USLQoIcmVqZWN0ZWQYASADKAsyGy5yYWZ0bm9kZS52MS5Hcm91cFJlamVjdGlvbiJjChlTdHJlYW1SYWZ0TWVzc2FnZXNSZXF1ZXN0EjUKCGVudmVsb3BlGAEgASgLMiMucmFmdG5vZGUudjEuU2VuZFJhZnRNZXNzYWdlUmVxdWVzdBIPCgdjb25maXJtGAIgASgIIoUBChpTdHJlYW1SYWZ0TWVzc2FnZXNSZXNwb25zZRIRCgllbnZlbG9wZXMYASABKA0SJQoFZXJyb3IYAiABKAsyFi5yYWZ0bm9kZS52MS5DYWxsRXJyb3ISLQoIcmVqZWN0ZWQYAyADKAsyGy5yYWZ0bm9kZS52MS5Hcm91cFJlamVjdGlvbiJJCg5Hcm91cFJlamVjdGlvbhIQCghncm91cF9pZBgBIAEoBBIlCgVlcnJvchgCIAEoCzIWLnJhZnRub2RlLnYxLkNhbGxFcnJvciIsChlTZW5kUmFmdENvbmZDaGFuZ2VSZXF1ZXN0Eg8KB21lc3NhZ2UYASABKAwiMAoaU2VuZFJhZnRDb25mQ2hhbmdlUmVzcG9uc2USEgoKY29uZl9zdGF0ZRgBIAEoDCJ8ChZJbnN0YWxsU25hcHNob3RSZXF1ZXN0Ei0KBmhlYWRlchgBIAEoCzIbLnJhZnRub2RlLnYxLlNuYXBzaG90SGVhZGVySAASKwoFY2h1bmsYAiABKAsyGi5yYWZ0bm9kZS52MS5TbmFwc2hvdENodW5rSABCBgoEcGFydCJCCg5TbmFwc2hvdEhlYWRlchIPCgdtZXNzYWdlGAEgASgMEg0KBXByb2JlGAIgASgIEhAKCGdyb3VwX2lkGAMgASgEIi0KDVNuYXBzaG90Q2h1bmsSDgoGb2Zmc2V0GAEgASgEEgwKBGRhdGEYAiABKAwiMQoXSW5zdGFsbFNuYXBzaG90UmVzcG9uc2USFgoOcmVjZWl2ZWRfYnl0ZXMYASABKAQiWQoJQ2FsbEVycm9yEgwKBGNvZGUYASABKA0SDwoHbWVzc2FnZRgCIAEoCRItCgdkZXRhaWxzGAMgAygLMhwucmFmdG5vZGUudjEuQ2FsbEVycm9yRGV0YWlsIi4KD0NhbGxFcnJvckRldGFpbBIMCgR0eXBlGAEgASgJEg0KBXZhbHVlGAIgASgMIkYKDFdyaXRlUmVxdWVzdBIPCgdjb21tYW5kGAEgASgMEhEKCWVzc2VudGlhbBgCIAEoCBISCgpoYXNfc2lnbmFsGAMgASgIIi4KDVdyaXRlUmVzcG9uc2USDgoGcmVzdWx0GAEgASgMEg0KBWluZGV4GAIgASgEMvIDChZQbGFjZW1lbnRDZW50ZXJTZXJ2aWNlElwKD1NlbmRSYWZ0TWVzc2FnZRIjLnJhZnRub2RlLnYxLlNlbmRSYWZ0TWVzc2FnZVJlcXVlc3QaJC5yYWZ0bm9kZS52MS5TZW5kUmFmdE1lc3NhZ2VSZXNwb25zZRJpChJTdHJlYW1SYWZ0TWVzc2FnZXMSJi5yYWZ0bm9kZS52MS5TdHJlYW1SYWZ0TWVzc2FnZXNSZXF1ZXN0GicucmFmdG5vZGUudjEuU3RyZWFtUmFmdE1lc3NhZ2VzUmVzcG9uc2UoATABEmUKElNlbmRSYWZ0Q29uZkNoYW5nZRImLnJhZnRub2RlLnYxLlNlbmRSYWZ0Q29uZkNoYW5nZVJlcXVlc3QaJy5yYWZ0bm9kZS52MS5TZW5kUmFmdENvbmZDaGFuZ2VSZXNwb25zZRJICg9TZW5kUmFmdENvbW1hbmQSGS5yYWZ0bm9kZS52MS5Xcml0ZVJlcXVlc3QaGi5yYWZ0bm9kZS52MS5Xcml0ZVJlc3BvbnNlEl4KD0luc3RhbGxTbmFwc2hvdBIjLnJhZnRub2RlLnYxLkluc3RhbGxTbmFwc2hvdFJlcXVlc3QaJC5yYWZ0bm9kZS52MS5JbnN0YWxsU25hcHNob3RSZXNwb25zZSgBQkMKC3JhZnRub2RlLnYxQgxTZXJ2aWNlUHJvdG9QAVoWcmFmdG5vZGUvdjE7cmFmdG5vZGV2MaoCC1JhZnROb2RlLlYxYgZwcm90bzM");
+  fileDesc("Cg1zZXJ2aWNlLnByb3RvEgtyYWZ0bm9kZS52MSJVChZTZW5kUmFmdE1lc3NhZ2VSZXF1ZXN0Eg8KB21lc3NhZ2UYASADKAwSKgoGZ3JvdXBzGAIgAygLMhoucmFmdG5vZGUudjEuR3JvdXBNZXNzYWdlcyIyCg1Hcm91cE1lc3NhZ2VzEhAKCGdyb3VwX2lkGAEgASgEEg8KB21lc3NhZ2UYAiADKAwiSAoXU2VuZFJhZnRNZXNzYWdlUmVzcG9uc2USLQoIcmVqZWN0ZWQYASADKAsyGy5yYWZ0bm9kZS52MS5Hcm91cFJlamVjdGlvbiJjChlTdHJlYW1SYWZ0TWVzc2FnZXNSZXF1ZXN0EjUKCGVudmVsb3BlGAEgASgLMiMucmFmdG5vZGUudjEuU2VuZFJhZnRNZXNzYWdlUmVxdWVzdBIPCgdjb25maXJtGAIgASgIIoUBChpTdHJlYW1SYWZ0TWVzc2FnZXNSZXNwb25zZRIRCgllbnZlbG9wZXMYASABKA0SJQoFZXJyb3IYAiABKAsyFi5yYWZ0bm9kZS52MS5DYWxsRXJyb3ISLQoIcmVqZWN0ZWQYAyADKAsyGy5yYWZ0bm9kZS52MS5Hcm91cFJlamVjdGlvbiJJCg5Hcm91cFJlamVjdGlvbhIQCghncm91cF9pZBgBIAEoBBIlCgVlcnJvchgCIAEoCzIWLnJhZnRub2RlLnYxLkNhbGxFcnJvciIsChlTZW5kUmFmdENvbmZDaGFuZ2VSZXF1ZXN0Eg8KB21lc3NhZ2UYASABKAwiMAoaU2VuZFJhZnRDb25mQ2hhbmdlUmVzcG9uc2USEgoKY29uZl9zdGF0ZRgBIAEoDCJ8ChZJbnN0YWxsU25hcHNob3RSZXF1ZXN0Ei0KBmhlYWRlchgBIAEoCzIbLnJhZnRub2RlLnYxLlNuYXBzaG90SGVhZGVySAASKwoFY2h1bmsYAiABKAsyGi5yYWZ0bm9kZS52MS5TbmFwc2hvdENodW5rSABCBgoEcGFydCJCCg5TbmFwc2hvdEhlYWRlchIPCgdtZXNzYWdlGAEgASgMEg0KBXByb2JlGAIgASgIEhAKCGdyb3VwX2lkGAMgASgEIi0KDVNuYXBzaG90Q2h1bmsSDgoGb2Zmc2V0GAEgASgEEgwKBGRhdGEYAiABKAwiSQoXSW5zdGFsbFNuYXBzaG90UmVzcG9uc2USFgoOcmVjZWl2ZWRfYnl0ZXMYASABKAQSFgoOcmVhZHNfcmVjZWlwdHMYAiABKAgiWQoJQ2FsbEVycm9yEgwKBGNvZGUYASABKA0SDwoHbWVzc2FnZRgCIAEoCRItCgdkZXRhaWxzGAMgAygLMhwucmFmdG5vZGUudjEuQ2FsbEVycm9yRGV0YWlsIi4KD0NhbGxFcnJvckRldGFpbBIMCgR0eXBlGAEgASgJEg0KBXZhbHVlGAIgASgMIkYKDFdyaXRlUmVxdWVzdBIPCgdjb21tYW5kGAEgASgMEhEKCWVzc2VudGlhbBgCIAEoCBISCgpoYXNfc2lnbmFsGAMgASgIIlAKF1NlbmRLZXllZENvbW1hbmRSZXF1ZXN0EigKBXdyaXRlGAEgASgLMhkucmFmdG5vZGUudjEuV3JpdGVSZXF1ZXN0EgsKA3RhZxgCIAEoDCImChVHZXRLZXllZFJlc3VsdFJlcXVlc3QSDQoFaW5kZXgYASABKAQiSwoWR2V0S2V5ZWRSZXN1bHRSZXNwb25zZRITCgZyZXN1bHQYASABKAxIAIgBARIRCglpc19iZWhpbmQYAiABKAhCCQoHX3Jlc3VsdCIuCg1Xcml0ZVJlc3BvbnNlEg4KBnJlc3VsdBgBIAEoDBINCgVpbmRleBgCIAEoBDKjBQoWUGxhY2VtZW50Q2VudGVyU2VydmljZRJcCg9TZW5kUmFmdE1lc3NhZ2USIy5yYWZ0bm9kZS52MS5TZW5kUmFmdE1lc3NhZ2VSZXF1ZXN0GiQucmFmdG5vZGUudjEuU2VuZFJhZnRNZXNzYWdlUmVzcG9uc2USaQoSU3RyZWFtUmFmdE1lc3NhZ2VzEiYucmFmdG5vZGUudjEuU3RyZWFtUmFmdE1lc3NhZ2VzUmVxdWVzdBonLnJhZnRub2RlLnYxLlN0cmVhbVJhZnRNZXNzYWdlc1Jlc3BvbnNlKAEwARJlChJTZW5kUmFmdENvbmZDaGFuZ2USJi5yYWZ0bm9kZS52MS5TZW5kUmFmdENvbmZDaGFuZ2VSZXF1ZXN0GicucmFmdG5vZGUudjEuU2VuZFJhZnRDb25mQ2hhbmdlUmVzcG9uc2USSAoPU2VuZFJhZnRDb21tYW5kEhkucmFmdG5vZGUudjEuV3JpdGVSZXF1ZXN0GhoucmFmdG5vZGUudjEuV3JpdGVSZXNwb25zZRJUChBTZW5kS2V5ZWRDb21tYW5kEiQucmFmdG5vZGUudjEuU2VuZEtleWVkQ29tbWFuZFJlcXVlc3QaGi5yYWZ0bm9kZS52MS5Xcml0ZVJlc3BvbnNlElkKDkdldEtleWVkUmVzdWx0EiIucmFmdG5vZGUudjEuR2V0S2V5ZWRSZXN1bHRSZXF1ZXN0GiMucmFmdG5vZGUudjEuR2V0S2V5ZWRSZXN1bHRSZXNwb25zZRJeCg9JbnN0YWxsU25hcHNob3QSIy5yYWZ0bm9kZS52MS5JbnN0YWxsU25hcHNob3RSZXF1ZXN0GiQucmFmdG5vZGUudjEuSW5zdGFsbFNuYXBzaG90UmVzcG9uc2UoAUJDCgtyYWZ0bm9kZS52MUIMU2VydmljZVByb3RvUAFaFnJhZnRub2RlL3YxO3JhZnRub2RldjGqAgtSYWZ0Tm9kZS5WMWIGcHJvdG8z");
 
 /**
  * @generated from message raftnode.v1.SendRaftMessageRequest
@@ -297,6 +297,13 @@ export type InstallSnapshotResponse = Message<"raftnode.v1.InstallSnapshotRespon
    * @generated from field: uint64 received_bytes = 1;
    */
   receivedBytes: bigint;
+
+  /**
+   * Whether the receiver understands a body that begins with receipts of idempotency keys. Otherwise it is not sent one.
+   *
+   * @generated from field: bool reads_receipts = 2;
+   */
+  readsReceipts: boolean;
 };
 
 /**
@@ -395,6 +402,75 @@ export const WriteRequestSchema: GenMessage<WriteRequest> = /*@__PURE__*/
   messageDesc(file_service, 14);
 
 /**
+ * @generated from message raftnode.v1.SendKeyedCommandRequest
+ */
+export type SendKeyedCommandRequest = Message<"raftnode.v1.SendKeyedCommandRequest"> & {
+  /**
+   * @generated from field: raftnode.v1.WriteRequest write = 1;
+   */
+  write?: WriteRequest | undefined;
+
+  /**
+   * The context of the command's entry, with the hashes of the key and the request.
+   *
+   * @generated from field: bytes tag = 2;
+   */
+  tag: Uint8Array;
+};
+
+/**
+ * Describes the message raftnode.v1.SendKeyedCommandRequest.
+ * Use `create(SendKeyedCommandRequestSchema)` to create a new message.
+ */
+export const SendKeyedCommandRequestSchema: GenMessage<SendKeyedCommandRequest> = /*@__PURE__*/
+  messageDesc(file_service, 15);
+
+/**
+ * @generated from message raftnode.v1.GetKeyedResultRequest
+ */
+export type GetKeyedResultRequest = Message<"raftnode.v1.GetKeyedResultRequest"> & {
+  /**
+   * The log index of the command.
+   *
+   * @generated from field: uint64 index = 1;
+   */
+  index: bigint;
+};
+
+/**
+ * Describes the message raftnode.v1.GetKeyedResultRequest.
+ * Use `create(GetKeyedResultRequestSchema)` to create a new message.
+ */
+export const GetKeyedResultRequestSchema: GenMessage<GetKeyedResultRequest> = /*@__PURE__*/
+  messageDesc(file_service, 16);
+
+/**
+ * @generated from message raftnode.v1.GetKeyedResultResponse
+ */
+export type GetKeyedResultResponse = Message<"raftnode.v1.GetKeyedResultResponse"> & {
+  /**
+   * Absent if the node does not have it.
+   *
+   * @generated from field: optional bytes result = 1;
+   */
+  result?: Uint8Array | undefined;
+
+  /**
+   * The node has not applied the command yet.
+   *
+   * @generated from field: bool is_behind = 2;
+   */
+  isBehind: boolean;
+};
+
+/**
+ * Describes the message raftnode.v1.GetKeyedResultResponse.
+ * Use `create(GetKeyedResultResponseSchema)` to create a new message.
+ */
+export const GetKeyedResultResponseSchema: GenMessage<GetKeyedResultResponse> = /*@__PURE__*/
+  messageDesc(file_service, 17);
+
+/**
  * @generated from message raftnode.v1.WriteResponse
  */
 export type WriteResponse = Message<"raftnode.v1.WriteResponse"> & {
@@ -416,7 +492,7 @@ export type WriteResponse = Message<"raftnode.v1.WriteResponse"> & {
  * Use `create(WriteResponseSchema)` to create a new message.
  */
 export const WriteResponseSchema: GenMessage<WriteResponse> = /*@__PURE__*/
-  messageDesc(file_service, 15);
+  messageDesc(file_service, 18);
 
 /**
  * Carries the traffic between the nodes of a cluster. The cluster id, the sender's id and the sender's incarnation are
@@ -468,6 +544,26 @@ export const PlacementCenterService: GenService<{
     methodKind: "unary";
     input: typeof WriteRequestSchema;
     output: typeof WriteResponseSchema;
+  },
+  /**
+   * The same for a command with an idempotency key. It is a method of its own, because an older leader would ignore a field.
+   *
+   * @generated from rpc raftnode.v1.PlacementCenterService.SendKeyedCommand
+   */
+  sendKeyedCommand: {
+    methodKind: "unary";
+    input: typeof SendKeyedCommandRequestSchema;
+    output: typeof WriteResponseSchema;
+  },
+  /**
+   * Returns the result that this node has kept of a command with an idempotency key, for a leader that has lost it.
+   *
+   * @generated from rpc raftnode.v1.PlacementCenterService.GetKeyedResult
+   */
+  getKeyedResult: {
+    methodKind: "unary";
+    input: typeof GetKeyedResultRequestSchema;
+    output: typeof GetKeyedResultResponseSchema;
   },
   /**
    * Streams the body of a snapshot, then passes its MsgSnapshot to the node.

@@ -6,7 +6,6 @@ import type { StateMachine } from "../raft/runtime/ports/state-machine.js";
 import type { EmbeddedNode, RunningProcess } from "../server/embedded-node.js";
 import type { WithAddresses } from "../server/process/address-list.js";
 import { openProcess, type ProcessKind, reloads } from "../server/process/host-process.js";
-import { LogUpgrade } from "../server/process/log-upgrade.js";
 import { type GivenEmbedOptions, planNode } from "./embed/node-plan.js";
 import { openSoleGroup, type SoleGroup } from "./embed/open-sole-group.js";
 import { serveSoleGroup } from "./embed/serve-sole-group.js";
@@ -60,7 +59,7 @@ export async function embedRaftNode<M extends StateMachine>(
   return openProcess(plan.processOptions, processKind, async (host) => {
     sole = await openSoleGroup(host, plan);
     const listeners = await serveSoleGroup(host, plan, sole);
-    new LogUpgrade(host, () => host.network.transport.members).start();
+    host.logUpgrade.start(() => host.network.transport.members);
     const { open, close } = sole;
     return { ...open.group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };
   });

@@ -45,7 +45,6 @@ import { operatorHandler } from "../server/http/operator-http.js";
 import { advertisedAddress } from "../server/process/addresses.js";
 import { type HostProcess, openProcess, type ProcessKind, reloads } from "../server/process/host-process.js";
 import { openListeners } from "../server/process/listeners.js";
-import { LogUpgrade } from "../server/process/log-upgrade.js";
 import {
   checkGroupOptions,
   checkHostOptions,
@@ -180,7 +179,7 @@ export async function startRaftHost<M extends StateMachine>(
     };
     await groups.openAll();
     deletions.start();
-    new LogUpgrade(host, () => directory.peers().map(({ id, address }) => [id, address])).start();
+    host.logUpgrade.start(() => directory.peers().map(({ id, address }) => [id, address]));
     new GroupSummaries(host, groups, directory).start();
     if (options.balanceLeaders !== false) balance.start();
     return raftHost;

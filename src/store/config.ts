@@ -6,7 +6,7 @@ import { plainOptions } from "../raft/core/plain-options.js";
 import type { NodeId } from "../raft/core/types.js";
 import type { Forwarding } from "../raft/routing/leader-router.js";
 import type { ComparisonOptions } from "../raft/runtime/options.js";
-import type { CompactionOptions } from "../raft/runtime/snapshots/snapshotting.js";
+import type { CompactionOptions } from "../raft/runtime/snapshots/compaction-options.js";
 import type { SpaceLimits } from "../raft/storage/space-guard.js";
 import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../rpc/dialing/address.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../server/http/console-files.js";

@@ -13,6 +13,7 @@ import type { DurableLog, LogWrite } from "../raft/runtime/ports/log.js";
 import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";
 import type { Clock } from "../util/clock.js";
 import { systemClock } from "../util/system-clock.js";
+import { MemoryReceipts } from "./memory-receipts.js";
 
 /** The options of `MemoryLog`. */
 export interface MemoryLogOptions {
@@ -35,6 +36,7 @@ interface Contents {
 interface PendingWrite {
   readonly description: string;
   readonly perform: (contents: Contents) => void;
+  readonly storeReceipts: () => void;
   readonly resolve: () => void;
   readonly reject: (error: Error) => void;
 }
@@ -42,6 +44,8 @@ interface PendingWrite {
 /** A Raft log in memory, for tests. It passes `durableLogContract`. */
 export class MemoryLog implements DurableLog, AsyncDisposable {
   readonly storage: Storage;
+  /** @internal */
+  readonly receipts: MemoryReceipts;
   /** While true, writes stay pending until `release` is called. */
   held = false;
   readonly #clock: Clock;
@@ -59,6 +63,7 @@ export class MemoryLog implements DurableLog, AsyncDisposable {
     this.#record = record;
     this.#durable = recoverFrom === undefined ? initialContents(members) : copyOf(recoverFrom.#durable);
     this.#written = copyOf(this.#durable);
+    this.receipts = new MemoryReceipts(() => this.#write("receipts", () => {}), recoverFrom?.receipts);
     const { storage } = this.#written;
     this.storage = {
       initialState: () => storage.initialState(),
@@ -115,6 +120,7 @@ export class MemoryLog implements DurableLog, AsyncDisposable {
 
   async close(): Promise<void> {
     this.release();
+    if (this.#failure === undefined) this.receipts.takeChanges()();
     this.#record("log.close");
     this.#isClosed = true;
   }
@@ -131,6 +137,7 @@ export class MemoryLog implements DurableLog, AsyncDisposable {
         continue;
       }
       write.perform(this.#durable);
+      write.storeReceipts();
       this.#record(`durable ${write.description}`);
       write.resolve();
     }
@@ -145,7 +152,13 @@ export class MemoryLog implements DurableLog, AsyncDisposable {
     this.#record(description);
     perform(this.#written);
     return new Promise((resolve, reject) => {
-      this.#pending.push({ description, perform, resolve, reject });
+      this.#pending.push({
+        description,
+        perform,
+        storeReceipts: this.receipts.takeChanges(),
+        resolve,
+        reject,
+      });
       this.#schedule();
     });
   }

@@ -246,6 +246,8 @@ const SERVED_BY_EMBEDDERS = [
   "RaftClientService.Write",
   "RaftClientService.Read",
   "PlacementCenterService.SendRaftCommand",
+  "PlacementCenterService.SendKeyedCommand",
+  "PlacementCenterService.GetKeyedResult",
 ];
 
 /** Only nodes with `addresses` serve these RPCs. The processes in ./templates call them to replace a lost volume. */

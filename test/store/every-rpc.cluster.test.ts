@@ -43,6 +43,8 @@ const NOT_SERVED: readonly DescService[] = [
 const NAMELESS: readonly DescMethod[] = [
   PlacementCenterService.method.sendRaftConfChange,
   PlacementCenterService.method.sendRaftCommand,
+  PlacementCenterService.method.sendKeyedCommand,
+  PlacementCenterService.method.getKeyedResult,
 ];
 
 /** Sends a small request and returns its error code, or `ok`. */

@@ -10,13 +10,13 @@ import { CommandRejected, type RejectionParts } from "../../protocol/command-rej
 import type { WriteId } from "../../protocol/sessions.js";
 import { WriteSequence } from "../../protocol/write-sequence.js";
 import { maxOf } from "../../raft/core/types.js";
-import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
+import { checkKey, outcomeDisplaced } from "../../raft/runtime/receipts/key-rules.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import {
   type CommandId,
   encodeCommand,
-  MAX_NAME_BYTES,
   Outcome,
   outcomeText,
   SESSION_ID_BYTES,
@@ -211,22 +211,6 @@ export class CommandSender {
     if (outcome !== Outcome.expired) return resultOf(this.submitter, name, outcome, request.attempts.outcome);
     throw new SessionExpired(name);
   }
-}
-
-function checkKey(key: unknown): string {
-  if (key === undefined) return "";
-  const isText = typeof key === "string" && key !== "" && key.isWellFormed();
-  if (isText && Buffer.byteLength(key) <= MAX_NAME_BYTES) return key;
-  throw invalid(`idempotencyKey must be a string of 1 to ${MAX_NAME_BYTES} bytes`);
-}
-
-/** The error for a call that repeats an idempotency key whose outcome is gone. Its code says that another attempt is useless. */
-export function outcomeDisplaced(mayBeApplied = false): RaftNodeError {
-  return new RaftNodeError(
-    "invalidArgument",
-    "a command with this idempotencyKey has already run, but its result is no longer kept: read the state to learn its effect",
-    { outcome: "unknown", mayBeApplied },
-  );
 }
 
 /** @param earlier the outcome of the attempts that got no result */

@@ -5,6 +5,7 @@ import { CALL_KEYS, type OptionsWithKeys } from "../../protocol/keys/call-keys.j
 import type { CommandOptions } from "../../protocol/keys/command-options.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { uncertain } from "../../raft/runtime/receipts/key-rules.js";
 import { fingerprintOfInput, fingerprintOfParsed } from "../ledger/fingerprint.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
@@ -115,15 +116,4 @@ function fingerprintOfRequest(command: CompiledCommand, input: unknown): string 
     // The sender reports invalid input.
   }
   return undefined;
-}
-
-/** This call has had no effect, but an earlier one with its key may have. */
-function uncertain({ code, message, leaderHint, reason, cause }: RaftNodeError, why = ""): RaftNodeError {
-  return new RaftNodeError(code, message + why, {
-    leaderHint,
-    reason,
-    cause,
-    outcome: "unknown",
-    mayBeApplied: false,
-  });
 }

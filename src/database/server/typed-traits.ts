@@ -12,6 +12,7 @@ export function typedTraits(stateMachine: TypedStateMachine): MachineTraits {
     replaysFromSnapshot: () => stateMachine.inMemory,
     hadUndeclaredNames: () => stateMachine.inMemory && stateMachine.hadUndeclaredNames,
     resultOfSkipped: () => Buffer.from(SKIPPED_OUTCOME),
+    takesKeys: false,
     typedFormat: () => stateMachine.ledger.format,
     leaderTasks: stateMachine.leaderTasks,
     readState: (request, signal) => readState(stateMachine, request, signal),

@@ -10,6 +10,7 @@ export const CONDITIONS = [
   "addressTaken",
   "retriesExhausted",
   "permissionsChanged",
+  "keyWasSkipped",
 ] as const;
 
 export type Condition = (typeof CONDITIONS)[number];

@@ -9,6 +9,8 @@ const COUNTERS = {
   proposalsFailed: 0,
   /** Commands that were refused with `inboxFull` or timed out in a backlog, because the node was overloaded. */
   proposalsRefused: 0,
+  /** Proposals whose idempotency key had a receipt, and that were therefore not appended. */
+  proposalsRepeated: 0,
   /** Batches of proposals that were passed to the core. proposalsApplied / proposalBatches is the average batch size. */
   proposalBatches: 0,
   messagesReceived: 0,
@@ -56,6 +58,10 @@ export type CounterName = keyof typeof COUNTERS;
 /** A copy of a node's metrics since it started. */
 export interface NodeMetricsView {
   readonly counters: Readonly<Record<CounterName, number>>;
+  /** The number of idempotency keys of `write` that the node remembers. */
+  readonly receipts: number;
+  /** The number of those whose result it still has. */
+  readonly keptResults: number;
   /** The time from submitting a write to the log until it is durable. */
   readonly appendDuration: HistogramView;
   /** The duration of one call of the state machine's `apply`. */
@@ -77,9 +83,11 @@ export class NodeMetrics {
     this.counters[name] += by;
   }
 
-  view(): NodeMetricsView {
+  view(receipts?: { readonly count: number; readonly resultCount: number }): NodeMetricsView {
     return {
       counters: { ...this.counters },
+      receipts: receipts?.count ?? 0,
+      keptResults: receipts?.resultCount ?? 0,
       appendDuration: this.appendDuration.view(),
       applyDuration: this.applyDuration.view(),
       proposalDuration: this.proposalDuration.view(),

@@ -5,6 +5,7 @@ import type { ApplyGuard } from "./apply/apply-guard.js";
 import type { RaftNodeOptions } from "./options.js";
 import type { HookedMachine } from "./ports/machine-hooks.js";
 import type { PeerLiveness } from "./ports/transport.js";
+import type { KeyedWrites } from "./receipts/keyed-writes.js";
 import type { AdvertisedAddress } from "./status/own-address.js";
 import type { TraceProposal } from "./tracing.js";
 
@@ -12,6 +13,8 @@ export interface RuntimeOptions extends RaftNodeOptions {
   readonly stateMachine: HookedMachine;
   /** Holds back entries that kill the process. Default: every committed entry is applied. */
   readonly applyGuard?: ApplyGuard | undefined;
+  /** Default: the node keeps no receipts, and refuses an idempotency key. */
+  readonly keyedWrites?: KeyedWrites | undefined;
   /** Lets a new group elect its leader as soon as all of its members run, without waiting for ticks. Default false. */
   readonly fastFirstElection?: boolean | undefined;
   /** An empty group elects its first leader only when every voter has responded. */

@@ -5,7 +5,7 @@ import type { Forwarding } from "../../raft/routing/leader-router.js";
 import type { CallBudgetLimits } from "../../raft/routing/request.js";
 import type { ComparisonOptions, NodeLimits, RaftOptions } from "../../raft/runtime/options.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
-import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
+import type { CompactionOptions } from "../../raft/runtime/snapshots/compaction-options.js";
 import type { EmbedContext, RaftGroup } from "../embedded-node.js";
 import type { StoreRules } from "../security/access.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";

@@ -34,13 +34,21 @@ export function peerRoutes(
 }
 
 /** Returns the routes for peer calls that name one group. */
-export function memberRoutes(host: HostProcess, group: GroupId, { node, inbox, calls }: StartedNode): Routes {
+export function memberRoutes(
+  host: HostProcess,
+  group: GroupId,
+  { node, inbox, calls, keys }: StartedNode,
+): Routes {
   return groupRoutes({
     ...senderChecks(host, roleOf(group).definesCluster),
     inbox,
     received: host.network.received,
     limits: host.options.transportLimits,
     takeCommand: (request, context) => takeCommand(node, calls, request, context),
+    keyed: {
+      takeCommand: (request, context, tag) => takeCommand(node, calls, request, context, tag),
+      resultAt: (index) => keys?.receipts.resultAt(index) ?? "none",
+    },
     proposeConfChange: async (change, signal) => {
       try {
         return await node.proposeConfChange(change, { signal });

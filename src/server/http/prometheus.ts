@@ -75,7 +75,7 @@ export function prometheusText({ status, metrics, quotaBytes, version, more }: P
 function writeServer(
   text: PrometheusText,
   status: NodeStatus | undefined,
-  { counters, ...durations }: NodeMetricsView,
+  { counters, receipts, keptResults, ...durations }: NodeMetricsView,
 ): void {
   if (status !== undefined) writeStatus(text, status);
   text.counter(
@@ -93,6 +93,17 @@ function writeServer(
     "server_proposals_refused_total",
     "Commands that this node refused because of overload.",
     counters.proposalsRefused,
+  );
+  text.counter(
+    "server_proposals_repeated_total",
+    "Writes whose idempotency key had a receipt, and that were not applied again.",
+    counters.proposalsRepeated,
+  );
+  text.gauge("server_receipts", "Idempotency keys of write that this node remembers.", receipts);
+  text.gauge(
+    "server_receipt_results",
+    "Idempotency keys of write whose result this node still has.",
+    keptResults,
   );
   text.counter("server_slow_apply_total", "Slow calls of the state machine's apply.", counters.slowApplies);
   text.counter("server_slow_appends_total", "Slow writes to the log.", counters.slowAppends);

@@ -22,7 +22,8 @@ export class GroupTotals {
 
   /** Keeps the final metrics of a node that has stopped. */
   close(node: CountingNode): void {
-    if (this.#open.delete(node)) this.#closed = sumOf(this.#closed, [node.metrics]);
+    if (!this.#open.delete(node)) return;
+    this.#closed = sumOf(this.#closed, [{ ...node.metrics, receipts: 0, keptResults: 0 }]);
   }
 
   view(): NodeMetricsView {
@@ -44,6 +45,8 @@ function sumOf(first: NodeMetricsView, views: readonly NodeMetricsView[]): NodeM
     views.reduce((sum, view) => sumOfTwo(sum, of(view)), of(first));
   return {
     counters: { ...counters, ...Object.fromEntries(sums) },
+    receipts: views.reduce((sum, { receipts }) => sum + receipts, first.receipts),
+    keptResults: views.reduce((sum, { keptResults }) => sum + keptResults, first.keptResults),
     appendDuration: together((view) => view.appendDuration),
     applyDuration: together((view) => view.applyDuration),
     proposalDuration: together((view) => view.proposalDuration),

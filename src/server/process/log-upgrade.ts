@@ -5,11 +5,25 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { PlacementCenterService } from "../../gen/service_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
+import type { GroupLogs } from "../../raft/storage/group-logs.js";
 import { NEWEST_LOG_FORMAT } from "../../raft/storage/log/records/log-format.js";
 import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
-import type { Cancel } from "../../util/clock.js";
-import type { HostProcess } from "./host-process.js";
+import type { Cleanup } from "../../util/cleanup.js";
+import type { Cancel, Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
+import type { HostNetwork } from "./peers/host-network.js";
+
+interface UpgradeHost {
+  readonly options: { readonly id: NodeId; readonly clusterId: string };
+  readonly logs: GroupLogs;
+  readonly network: Pick<HostNetwork, "identities">;
+  readonly dialer: PeerDialer;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly cleanup: Cleanup;
+}
 
 type Peer = readonly [id: NodeId, address: string];
 
@@ -24,24 +38,44 @@ export class LogUpgrade {
   #obstacle: NodeId | undefined;
   #cancel: Cancel | undefined;
   #isStopped = false;
+  #nodes: (() => Iterable<Peer>) | undefined;
 
-  /** @param nodes returns the addresses of the cluster's nodes, with or without this one */
-  constructor(
-    private readonly host: Pick<
-      HostProcess,
-      "options" | "logs" | "network" | "dialer" | "clock" | "logger" | "cleanup"
-    >,
-    private readonly nodes: () => Iterable<Peer>,
-  ) {}
+  constructor(private readonly host: UpgradeHost) {}
 
-  /** Call this once the groups in the folder are open. */
-  start(): void {
+  /**
+   * Call this once the groups in the folder are open.
+   * @param nodes returns the addresses of the cluster's nodes, with or without this one
+   */
+  start(nodes: () => Iterable<Peer>): void {
+    this.#nodes = nodes;
     if (this.host.logs.hasNewestFormat) return;
     this.host.cleanup.add(async () => {
       this.#isStopped = true;
       this.#cancel?.();
     });
     this.#attempt();
+  }
+
+  /**
+   * Returns why a group with these members must not take its first idempotency key, which enables the format on all of them. Once
+   * the format is enabled here, a node that does not respond is taken to support it still.
+   */
+  async findObstacleToKeys(members: Iterable<Peer>): Promise<string | undefined> {
+    const { logs, options } = this.host;
+    const isEnabled = logs.hasNewestFormat;
+    if (!isEnabled && this.#nodes === undefined) return `node ${options.id} is still starting`;
+    const group = new Map(members);
+    const peers = new Map([...(isEnabled ? [] : (this.#nodes?.() ?? [])), ...group]);
+    peers.delete(options.id);
+    const obstacles = [...peers].map(async ([id, address]) => {
+      const support = await this.#supportOf([id, address]);
+      if (support === "older") return `node ${id} runs an older version, so upgrade every node first`;
+      if (support === "foreign" && group.has(id))
+        return `node ${id} is another implementation of Raft, and keeps no receipts`;
+      if (support !== "silent" || isEnabled) return undefined;
+      return `node ${id} does not respond, and may run an older version, so start it or remove it from the cluster`;
+    });
+    return (await Promise.all(obstacles)).find((obstacle) => obstacle !== undefined);
   }
 
   readonly #attempt = (): void => {
@@ -66,7 +100,7 @@ export class LogUpgrade {
     const { options, network } = this.host;
     // A node that waits to be added does not know its cluster yet.
     if (!network.identities.isMember(options.id)) return false;
-    const peers = [...this.nodes()].filter(([id]) => id !== options.id);
+    const peers = [...(this.#nodes?.() ?? [])].filter(([id]) => id !== options.id);
     const obstacle = peers.find(([id]) => id === this.#obstacle);
     if (obstacle !== undefined && !(await this.#supportsFormat(obstacle))) return false;
     const answers = await Promise.all(peers.map((peer) => this.#supportsFormat(peer)));
@@ -74,7 +108,12 @@ export class LogUpgrade {
     return this.#obstacle === undefined;
   }
 
-  async #supportsFormat([id, address]: Peer): Promise<boolean> {
+  async #supportsFormat(peer: Peer): Promise<boolean> {
+    const support = await this.#supportOf(peer);
+    return support === "current" || support === "foreign";
+  }
+
+  async #supportOf([id, address]: Peer): Promise<"current" | "older" | "foreign" | "silent"> {
     try {
       const transport = this.host.dialer.dial(address);
       const metrics = await callUnary(
@@ -83,11 +122,13 @@ export class LogUpgrade {
         {},
         { timeoutMs: RESPONSE_TIMEOUT_MS },
       );
-      return metrics.id === id && metrics.logFormat >= NEWEST_LOG_FORMAT;
+      if (metrics.id !== id) return "silent";
+      return metrics.logFormat >= NEWEST_LOG_FORMAT ? "current" : "older";
     } catch (error) {
       // A member without this service is another implementation of Raft, which is not upgraded with the others. But a proxy
       // responds in the same way for a member that is stopped.
-      return ConnectError.from(error).code === Code.Unimplemented && (await this.#acceptsHeartbeat(address));
+      const isUnserved = ConnectError.from(error).code === Code.Unimplemented;
+      return isUnserved && (await this.#acceptsHeartbeat(address)) ? "foreign" : "silent";
     }
   }
 

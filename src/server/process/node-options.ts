@@ -20,7 +20,7 @@ import {
   type RaftOptions,
   raftConfig,
 } from "../../raft/runtime/options.js";
-import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
+import type { CompactionOptions } from "../../raft/runtime/snapshots/compaction-options.js";
 import { completeSpaceLimits, type SpaceLimits } from "../../raft/storage/space-guard.js";
 import { type TransportLimits, transportLimits } from "../../raft/transport/limits.js";
 import {

@@ -5,11 +5,15 @@ import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { RaftClientService, ReadResponseSchema } from "../../gen/raftnode/client_pb.js";
 import { WriteResponseSchema } from "../../gen/service_pb.js";
+import type { CommandOptions } from "../../protocol/keys/command-options.js";
+import { IDEMPOTENCY_KEY_HEADER, isKeyOfOneCall } from "../../protocol/retry-safety.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";
+import { invalid } from "../../raft/runtime/errors.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
+import { commandOptions } from "./command-options.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { requireBytes } from "./write-result.js";
 
@@ -25,6 +29,10 @@ export interface WritableNode {
 export interface ClientRoutesOptions {
   readonly node: WritableNode;
   readonly calls: LeaderCalls;
+  /** Serves the calls with the header `idempotency-key`. Without it, they are refused. */
+  readonly write?:
+    | ((command: Uint8Array, options: CommandOptions) => ReturnType<WritableNode["propose"]>)
+    | undefined;
   /** Without a `query` method, reads fail with `unsupported`. */
   readonly stateMachine: Pick<StateMachine, "appliedIndex" | "query">;
 }
@@ -34,16 +42,24 @@ export interface ClientRoutesOptions {
  * invalid commands.
  */
 export function clientRoutes(options: ClientRoutesOptions): (router: ConnectRouter) => void {
-  const { node, calls, stateMachine } = options;
+  const { node, calls, stateMachine, write } = options;
   return (router) =>
     router.service(RaftClientService, {
-      write: (request, context) =>
-        calls.write(context, {
+      write: (request, context) => {
+        const key = context.requestHeader.get(IDEMPOTENCY_KEY_HEADER);
+        // No transport repeats this method, so the key that it generates for one call never comes twice.
+        if (key !== null && !isKeyOfOneCall(key)) {
+          if (write === undefined)
+            throw invalid("this node takes no idempotency-key: pass the whole replica to clientRoutes");
+          return write(request.command, commandOptions(context));
+        }
+        return calls.write(context, {
           withoutSignal: true,
           here: async (call) =>
             create(WriteResponseSchema, requireBytes(await node.propose(request.command, call))),
           there: (transport, call) => callUnary(transport, RaftClientService.method.write, request, call),
-        }),
+        });
+      },
       read: (request, context) =>
         calls.read(context, request, async () => {
           if (stateMachine.query === undefined) {

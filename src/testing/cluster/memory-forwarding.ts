@@ -10,13 +10,13 @@ export function memoryForwarder(
   { running, network, time }: World,
   from: RaftNode,
 ): LocalClientOptions["forward"] {
-  return async (address, { command, essential }, request) => {
+  return async (address, { command, essential, tag }, request) => {
     const leader = [...running.values()].find(({ id }) => addressOf(id) === address);
     if (leader === undefined || !network.connects(from.id, leader.id)) {
       throw new RaftNodeError("noLeader", `the leader at ${address} cannot be reached`);
     }
     const { signal, ending } = request;
-    const options = { essential, signal, ending, deadlineMs: request.requireTime() };
+    const options = { essential, tag, signal, ending, deadlineMs: request.requireTime() };
     const [response] = await Promise.allSettled([leader.propose(command, options)]);
     if (!running.has(leader.id) || !network.connects(leader.id, from.id))
       throw request.lost(address, undefined);

@@ -1,5 +1,6 @@
 // One run of one node of a test cluster, from its start to its crash.
 
+import { TypedStateMachine } from "../../database/typed-state-machine.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { LeaderRouter } from "../../raft/routing/leader-router.js";
 import { LocalClient } from "../../raft/routing/local-client.js";
@@ -8,6 +9,8 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type RaftNodeOptions, SILENT } from "../../raft/runtime/options.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { KeyedWrites } from "../../raft/runtime/receipts/keyed-writes.js";
+import { Receipts } from "../../raft/runtime/receipts/receipts.js";
 import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import type { Clock } from "../../util/clock.js";
 import type { Logger } from "../../util/logger.js";
@@ -43,6 +46,8 @@ export class NodeProcess {
   closed: Promise<unknown>;
   /** The error that has stopped the node, unless the test crashed it. */
   failure: Error | undefined;
+  /** Undefined for a typed machine, and until the node starts. */
+  keys: KeyedWrites | undefined;
   readonly #process: Process;
   #machine: StateMachine | undefined;
   #raft: RaftNode | undefined;
@@ -79,6 +84,7 @@ export class NodeProcess {
     const { id, world, clock, log, snapshots, random, logger } = this;
     const { raft: config, limits, compaction, comparison, leaseReads } = this.options;
     this.#machine = heldMachine(stateMachine, world.time);
+    if (!(stateMachine instanceof TypedStateMachine)) this.keys = this.#keyedWrites();
     const raft = await RaftNode.start({
       raft: config,
       limits,
@@ -93,6 +99,7 @@ export class NodeProcess {
       clock,
       stateMachine: this.#machine,
       applyGuard: world.guard,
+      keyedWrites: this.keys,
       transport: world.network.connect(snapshots),
       randomInt: (min, max) => random.int(min, max),
       tickIntervalMs: world.tickIntervalMs,
@@ -154,6 +161,21 @@ export class NodeProcess {
         response.then(resolve, reject).finally(unlink);
       }),
     );
+  }
+
+  /** All nodes have one version of the library, so nothing stands in the way of keys. */
+  #keyedWrites(): KeyedWrites {
+    const { id, world } = this;
+    const receipts = new Receipts(this.log.receipts, this.clock);
+    world.receipts.set(id, receipts);
+    return {
+      receipts,
+      findObstacle: async () => undefined,
+      queryResult: (index) =>
+        [...world.running.keys()]
+          .filter((other) => other !== id && world.network.connects(id, other))
+          .map(async (other) => world.receipts.get(other)?.resultAt(index) ?? "none"),
+    };
   }
 
   #note(what: string): void {

@@ -3,6 +3,7 @@
 import type { CommandOptions } from "../../protocol/keys/command-options.js";
 import type { NodeId } from "../../raft/core/types.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { Receipts } from "../../raft/runtime/receipts/receipts.js";
 import { MemoryNetwork } from "../memory-network.js";
 import { ProcessClock } from "../time/process-clock.js";
 import { Random } from "../time/random.js";
@@ -25,6 +26,8 @@ export class World {
   readonly trace = new Trace();
   readonly guard = new SharedGuard();
   readonly running = new Map<NodeId, RaftNode>();
+  /** The receipts of each node, as of its last start. */
+  readonly receipts = new Map<NodeId, Receipts>();
   /** The newest command format that each node could read when it last started. */
   readonly newestFormats = new Map<NodeId, number>();
   /** How far the wall clock of a node is ahead, if it is wrong. */

@@ -8,7 +8,7 @@ import { encodeCommand } from "../../../src/database/ledger/entry-format.js";
 import { fingerprintOfInput } from "../../../src/database/ledger/fingerprint.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../../src/raft/runtime/outcomes.js";
-import { commandOptions } from "../../../src/server/command-options.js";
+import { commandOptions } from "../../../src/server/services/command-options.js";
 import { testCluster } from "../../../src/testing.js";
 import { propertyRuns } from "../../support/property.js";
 import { type DefineList, LIST_KINDS, listInMemory } from "../kinds.js";

@@ -2,7 +2,7 @@
 // and sometimes alone.
 
 import type { NodeLimits, RaftOptions } from "../../../src/raft/runtime/options.js";
-import type { CompactionOptions } from "../../../src/raft/runtime/snapshots/snapshotting.js";
+import type { CompactionOptions } from "../../../src/raft/runtime/snapshots/compaction-options.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { DirectedFault } from "./directed-faults.js";
 

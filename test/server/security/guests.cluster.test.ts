@@ -48,7 +48,8 @@ const RPCS: Readonly<Record<string, Rows>> = {
       CompactGroups`,
   },
   "raftnode.v1.PlacementCenterService": {
-    operators: "SendRaftMessage StreamRaftMessages SendRaftConfChange SendRaftCommand InstallSnapshot",
+    operators: `SendRaftMessage StreamRaftMessages SendRaftConfChange SendRaftCommand SendKeyedCommand GetKeyedResult
+      InstallSnapshot`,
   },
   "raftnode.v1.RaftDiscoveryService": { operators: "Discover Join Promote" },
   "raftnode.v1.RaftClientService": { absent: "Write Read" },

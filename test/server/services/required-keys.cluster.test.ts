@@ -131,7 +131,7 @@ test("a task that inherits the async context of an IDEMPOTENT call needs no key"
   expect(await queries.counts()).toEqual({ "after the call": 1, own: 1, "next in a queue": 1 });
 });
 
-test("write refuses a key, unless it is that of a call that is never retried", async () => {
+test("write honours the key of commandOptions, unless a transport has generated it for a call that is never retried", async () => {
   const members = await addressesFor(1);
   const node = await startWords(members[0], {
     ...quickOptions(members),
@@ -142,14 +142,14 @@ test("write refuses a key, unless it is that of a call that is never retried", a
     },
   });
   const client = createClient(Topics, transportTo(node));
-  const keyed = { idempotencyKey: "order-1", deadlineMs: 60_000 };
-  await expect(node.write("a", keyed)).rejects.toMatchObject({
-    code: "invalidArgument",
-    outcome: "notApplied",
-  });
-  await expect(client.touch({ value: "b" }, WITH_KEY)).rejects.toThrow("put a request id into the command");
-  await client.create({ value: "c" }, WITH_KEY);
-  expect(`${(await node.write("d")).result}`).toBe("cd");
+  const withKey = (key: string) => ({ ...WITH_KEY, headers: { "idempotency-key": key } });
+  for (const _ of [1, 2]) {
+    await client.touch({ value: "a" }, withKey("order-1"));
+    await client.create({ value: "b" }, withKey("order-2"));
+    await client.touch({ value: "c" }, withKey("raft-call:1"));
+    await client.create({ value: "d" }, withKey("raft-call:2"));
+  }
+  expect(`${(await node.write("e")).result}`).toBe("abcdde");
 });
 
 test("a transport marks its key as short-lived only if the call's deadline is short", async () => {

@@ -3,6 +3,7 @@
 import type { LogIndex } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { AppendPosition } from "../../../raft/runtime/ports/state-machine.js";
+import { outcomeDisplaced } from "../../../raft/runtime/receipts/key-rules.js";
 import type { CommandContext } from "../../definition.js";
 import type { EngineContext } from "../../engine-port.js";
 import { MAX_MESSAGE_LENGTH, NotYetReadable } from "../../errors.js";
@@ -16,7 +17,6 @@ import { LEASE_COMMAND } from "../../protocol/leases/lease-id.js";
 import { LIMIT_MESSAGES } from "../../protocol/values/library-limits.js";
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import type { RecordChange } from "../../records.js";
-import { outcomeDisplaced } from "../../sending/command-sender.js";
 import type { DecodedInput } from "../../sending/decoded-input.js";
 import type { DurableBackend } from "../../state/durable-backend.js";
 import { type Catalog, type IndexSpec, isUnique } from "../catalog.js";

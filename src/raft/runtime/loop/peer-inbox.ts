@@ -7,6 +7,7 @@ import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { StateMachine } from "../ports/state-machine.js";
 import type { PeerInbox } from "../ports/transport.js";
+import { machineChunks } from "../receipts/receipt-section.js";
 import { nodeStopped } from "../requests/request-errors.js";
 import type { Inbox } from "./inbox.js";
 
@@ -58,7 +59,7 @@ export class NodeInbox implements PeerInbox {
   }
 
   async findSnapshotDamage(body: AsyncIterable<Uint8Array>): Promise<string | undefined> {
-    return this.options.stateMachine.findSnapshotDamage?.(this.#whileOpen(body));
+    return this.options.stateMachine.findSnapshotDamage?.(machineChunks(this.#whileOpen(body)));
   }
 
   /** A node that stops must not wait until a large body has been read. */

@@ -14,6 +14,7 @@ import type { FormingGuard } from "../bootstrap/forming-guard.js";
 import type { PendingWrite } from "../health/disk-lag.js";
 import type { NodeContext } from "../node-context.js";
 import type { DurableLog } from "../ports/log.js";
+import type { Receipts } from "../receipts/receipts.js";
 import type { Reads } from "../requests/reads.js";
 import { isSamePosition } from "../snapshots/snapshot-bodies.js";
 import type { SlownessMonitor } from "../status/slowness-monitor.js";
@@ -26,6 +27,7 @@ export interface ReadyLoopParts {
   /** Makes the body of a snapshot that the core has accepted the latest one. */
   readonly installBody: (snapshot: Snapshot) => Promise<void>;
   readonly applier: Applier;
+  readonly receipts?: Pick<Receipts, "appending"> | undefined;
   readonly reads: Reads;
   readonly forming: Pick<FormingGuard, "committed">;
   /** Maximum number of Readys that wait for the disk. At the limit, the node accepts no entries until one is durable. */
@@ -150,6 +152,7 @@ export class ReadyLoop {
     if (!mustSync && hardState === undefined) return undefined;
     this.context.metrics.count("appends");
     const isFirstCommit = hardState !== undefined && this.parts.forming.committed(hardState.commit);
+    this.parts.receipts?.appending(entries);
     const written = this.parts.log.append({
       snapshot,
       entries,

@@ -19,7 +19,7 @@ const MAX_OPEN_ATTEMPTS = 3;
 export interface MaintenanceContext extends Pick<NodeContext, "calls" | "logger" | "space"> {
   readonly isStateLost: boolean;
   readonly options: Pick<RaftNodeOptions, "log" | "snapshots" | "stateMachine">;
-  readonly snapshotting: Pick<Snapshotting, "compact" | "take">;
+  readonly snapshotting: Pick<Snapshotting, "compact" | "take" | "lacksReceipts">;
   readonly state: NodeState;
 }
 
@@ -56,7 +56,8 @@ export async function openSnapshot(
   const { snapshots } = context.options;
   let latest = options.take === true ? undefined : snapshots.latest();
   for (let attempt = 0; attempt < MAX_OPEN_ATTEMPTS; attempt += 1) {
-    const snapshot = latest ?? (await takeSnapshot(context, options));
+    const fit = latest !== undefined && context.snapshotting.lacksReceipts(latest) ? undefined : latest;
+    const snapshot = fit ?? (await takeSnapshot(context, options));
     try {
       return { snapshot, body: await openBody(snapshot, snapshots) };
     } catch (error) {

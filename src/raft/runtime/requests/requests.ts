@@ -4,6 +4,7 @@ import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex } from "../../core/types.js";
 import type { NodeContext } from "../node-context.js";
+import type { KeyedWrites } from "../receipts/keyed-writes.js";
 import type { NodeSettings } from "../settings.js";
 import { ConfChanges } from "./conf-changes.js";
 import type { Evaluate } from "./evaluation.js";
@@ -15,6 +16,7 @@ import { Transfers } from "./transfer.js";
 
 export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex" | "committedIndex"> {
   readonly settings: NodeSettings;
+  readonly keyedWrites?: KeyedWrites | undefined;
   /** The size of the largest command that can be sent to all members. */
   readonly maxCommandBytes: () => number;
   /** The index of the last membership change that this node has applied. */
@@ -44,6 +46,7 @@ export class Requests {
       maxCommandBytes,
       batchBytes: limits.proposalBatchBytes,
       appliedIndex: appliedIndex(),
+      keyedWrites: options.keyedWrites,
       check: options.checkProposal,
       evaluate: options.evaluate,
       evaluatesWhenFull: options.evaluate !== undefined && options.evaluatesWhenFull === true,

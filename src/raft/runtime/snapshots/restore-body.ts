@@ -4,6 +4,7 @@ import { InvariantViolation } from "../../core/errors.js";
 import type { LogIndex } from "../../core/types.js";
 import type { HookedMachine } from "../ports/machine-hooks.js";
 import type { SnapshotReader } from "../ports/snapshot-store.js";
+import { machineChunks } from "../receipts/receipt-section.js";
 
 const READ_BYTES = 256 * 1024;
 /** The last chunk has at least this size, so that a reader that ignores a trailer works with every size of body. */
@@ -20,11 +21,13 @@ export async function restoreBody(
 ): Promise<void> {
   const { reuseRestoreBuffer } = machine;
   const position = { offset: 0 };
-  await machine.restore(index, chunksOf(body, reuseRestoreBuffer === true, position));
+  await machine.restore(index, machineChunks(chunksOf(body, reuseRestoreBuffer === true, position)));
   if (position.offset >= body.sizeBytes) return;
+  // The body may consist of receipts alone.
+  if ((await machineChunks(chunksOf(body, false)).next()).done === true) return;
   try {
     // The next start would serve what is stored under the new index. Under the index 0, it restores the state again.
-    if (machine.inMemory !== true) await machine.restore(0n, chunksOf(body, false));
+    if (machine.inMemory !== true) await machine.restore(0n, machineChunks(chunksOf(body, false)));
   } catch (cause) {
     throw new InvariantViolation(`${UNREAD_BODY}, and delete the stored state`, { cause });
   }

@@ -7,15 +7,19 @@ import type { NodeContext } from "../node-context.js";
 import { completeCompaction } from "../options.js";
 import type { PeerTransport } from "../ports/transport.js";
 import type { RuntimeOptions } from "../runtime-options.js";
+import type { CompactionOptions } from "../snapshots/compaction-options.js";
 import { SnapshotWorth } from "../snapshots/snapshot-worth.js";
-import { type CompactionOptions, Snapshotting, type SnapshottingParts } from "../snapshots/snapshotting.js";
+import { Snapshotting, type SnapshottingParts } from "../snapshots/snapshotting.js";
 import type { EventHub } from "../status/events.js";
 
 /** A peer that stays silent for longer than this after a snapshot is taken for lost. */
 const MAX_BLOCKING_RESTORE_MS = 30_000;
 
 interface SnapshottingContext extends NodeContext {
-  readonly options: Pick<RuntimeOptions, "log" | "stateMachine" | "snapshots" | "compaction" | "groupCount">;
+  readonly options: Pick<
+    RuntimeOptions,
+    "log" | "stateMachine" | "snapshots" | "compaction" | "groupCount" | "keyedWrites"
+  >;
   readonly peers: Pick<Peers, "membership" | "isActive" | "silentMs">;
   readonly events: Pick<EventHub, "emit">;
   readonly applied: LogIndex;
@@ -37,6 +41,7 @@ export function createSnapshotting(
     snapshots,
     stateMachine,
     applier,
+    receipts: options.keyedWrites?.receipts,
     membership: () => peers.membership,
     applied: context.applied,
     progress: () => (context.isLeader ? (context.coreStatus().progress ?? []) : []),

@@ -168,6 +168,7 @@ function createLoop(base: NodeBase, needs: Needs, outbox: Outbox, forming: Formi
     outbox,
     installBody: (snapshot) => state.snapshotting.install(snapshot),
     applier: state.applier,
+    receipts: base.options.keyedWrites?.receipts,
     reads: requests.reads,
     forming,
     maxInFlight: base.settings.limits.maxReadysInFlight,

@@ -50,7 +50,7 @@ export function createStateParts(base: NodeBase, needs: Needs): StateParts {
       stateMachine,
       membership: () => peers.membership,
       openBody: (snapshot) => openBody(snapshot, snapshots),
-      restore: (snapshot, body) => restoreFrom(snapshot, body, stateMachine),
+      restore: (snapshot, body) => restoreFrom(snapshot, body, stateMachine, options.keyedWrites?.receipts),
       observer: applyHandler,
       maxBatchEntries: settings.limits.maxApplyBatchEntries,
       applyMonitor,

@@ -16,8 +16,10 @@ import { NO_LOG } from "./batch-plan.js";
 import { DEFAULT_COMPACT_FILE_BYTES, FileCompaction } from "./compaction/file-compaction.js";
 import { EntryCache } from "./entry-cache.js";
 import type { LogEnvironment } from "./environment.js";
+import type { GroupChange } from "./group-change.js";
 import { GroupWriter } from "./group-writer.js";
 import { IdleFlush } from "./idle-flush.js";
+import { KeyChanges } from "./key-changes.js";
 import { summarizeBatch } from "./loading/batch-summary.js";
 import type { LoadedFile } from "./loading/load-log.js";
 import { type OpenedLog, openLogFolder } from "./loading/open-log.js";
@@ -97,6 +99,8 @@ export class LogFile {
   readonly #compaction: FileCompaction;
   readonly #idleFlush: IdleFlush;
   #environment: LogEnvironment;
+  #keyChanges: KeyChanges | undefined;
+  #keyChangesInFlight: KeyChanges | undefined;
   #prepared: Promise<void> | undefined;
   #closing: Promise<void> | undefined;
 
@@ -152,6 +156,16 @@ export class LogFile {
 
   get environment(): LogEnvironment {
     return this.#environment;
+  }
+
+  /** Returns the changes to receipts of idempotency keys that the next batch takes along. */
+  keyChanges(): KeyChanges {
+    this.#keyChanges ??= new KeyChanges();
+    return this.#keyChanges;
+  }
+
+  get hasKeyChanges(): boolean {
+    return this.#keyChanges !== undefined || this.#keyChangesInFlight !== undefined;
   }
 
   stats(): LogFileStats {
@@ -270,13 +284,15 @@ export class LogFile {
       file,
       commit: (changes, garbageLimit) => {
         this.#compaction.batchBegins(changes);
-        return this.#environment.write(changes, garbageLimit);
+        return this.#environment.write(changes, garbageLimit, this.#takeKeyChanges(changes));
       },
       isWaitingForThread: () => this.#environment.isWaitingForThread,
       isCollecting: () => this.#environment.isCollecting,
       // Not earlier: the file and the extents disagree until the writer has recorded the batch.
       onBatch: (bytes) => {
-        this.#compaction.batchEnded();
+        this.#compaction.batchEnded(this.#keyChangesInFlight);
+        this.#keyChangesInFlight?.written.resolve();
+        this.#keyChangesInFlight = undefined;
         this.guard.wrote(bytes);
         if (this.#environment.isMetaPagePending) this.#idleFlush.batchEnded();
       },
@@ -284,6 +300,16 @@ export class LogFile {
       watchdogMs: this.options.watchdogMs ?? DEFAULT_WATCHDOG_MS,
       clock: this.#clock,
     });
+  }
+
+  /** The receipts of a removed group are deleted in the batch of its tombstone. */
+  #takeKeyChanges(changes: readonly GroupChange[]): KeyChanges | undefined {
+    if (this.#environment.keys !== undefined || this.#keyChanges !== undefined)
+      for (const { groupId, tombstone } of changes)
+        if (tombstone !== undefined) this.keyChanges().clear(groupId);
+    this.#keyChangesInFlight = this.#keyChanges;
+    this.#keyChanges = undefined;
+    return this.#keyChangesInFlight;
   }
 
   #makeGuard(freeBytes: () => Promise<number>): SpaceGuard {

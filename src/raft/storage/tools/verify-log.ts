@@ -7,6 +7,7 @@ import { type LmdbFileReport, verifyOpenFile } from "../lmdb/lmdb-verify.js";
 import { loadOpenLog } from "../log/loading/load-log.js";
 import { contradictions } from "../log/loading/record-consistency.js";
 import { GROUPS_DATABASE, groupKeyName } from "../log/records/group-keys.js";
+import { KEYS_DATABASE, unsealPage } from "../log/records/key-records.js";
 import { ENTRIES_DATABASE, entryKeyName, RECORD_KEYS, runKeyName } from "../log/records/keys.js";
 import type { LogPosition } from "../log/records/record-values.js";
 import { StorageFault } from "../storage-fault.js";
@@ -97,9 +98,11 @@ class LogScan {
   /** Checks the pages as strictly as a node does when it opens its log. */
   async checkStructure(): Promise<LmdbFileReport | undefined> {
     try {
+      const { file } = this.#inspector;
+      const checkReceipts = (key: Buffer, value: Buffer): void => void unsealPage(file.file, { key, value });
       const databases = [ENTRIES_DATABASE, GROUPS_DATABASE].map((name) => [name, () => {}] as const);
-      const optional = new Set([GROUPS_DATABASE]);
-      return await verifyOpenFile(this.#inspector.file, () => {}, new Map(databases), optional);
+      const visitors = new Map([...databases, [KEYS_DATABASE, checkReceipts]]);
+      return await verifyOpenFile(file, () => {}, visitors, new Set([GROUPS_DATABASE, KEYS_DATABASE]));
     } catch (error) {
       if (!(error instanceof StorageFault)) throw error;
       this.#add({ place: error.key ?? "the file", problem: error.problem });

@@ -83,7 +83,10 @@ export class IncomingSnapshots {
       }
       const receivedBytes = await this.#afterHeader(header.value, { parts, sender, watch, counted });
       counted.end();
-      return create(InstallSnapshotResponseSchema, { receivedBytes: BigInt(receivedBytes) });
+      return create(InstallSnapshotResponseSchema, {
+        receivedBytes: BigInt(receivedBytes),
+        readsReceipts: true,
+      });
     } catch (error) {
       const peerError = toPeerError(error);
       counted.end(peerError);

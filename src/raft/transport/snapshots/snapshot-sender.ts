@@ -7,6 +7,7 @@ import { type Message, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
 import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import {
   InstallSnapshotRequestSchema,
+  type InstallSnapshotResponse,
   InstallSnapshotResponseSchema,
   PlacementCenterService,
   SnapshotChunkSchema,
@@ -20,6 +21,7 @@ import type { Clock } from "../../../util/clock.js";
 import type { Logger } from "../../../util/logger.js";
 import type { NodeId } from "../../core/types.js";
 import type { SnapshotReader, SnapshotStore } from "../../runtime/ports/snapshot-store.js";
+import { startsWithReceipts } from "../../shared/receipts-magic.js";
 import { groupField } from "../headers.js";
 import type { TransportLimits } from "../limits.js";
 import type { FailureLog } from "../peers/failure-log.js";
@@ -218,6 +220,7 @@ export class SnapshotSender {
       data.set(piece, offset);
       offset += piece.length;
     }
+    refuseReceipts(target, data);
     const snapshot = create(SnapshotSchema, { metadata: message.snapshot?.metadata, data });
     await target.sendWhole({ ...message, snapshot });
     target.metrics.sent(0, size);
@@ -235,15 +238,14 @@ export class SnapshotSender {
   ): Promise<number> {
     const { limits, clock } = this.#options;
     const watch = new StallWatch(clock, limits.snapshotStallMs, signal);
-    const install = async (messages: AsyncIterable<MessageParts>): Promise<number> => {
+    const install = async (messages: AsyncIterable<MessageParts>): Promise<InstallSnapshotResponse> => {
       const call = {
         path: INSTALL_SNAPSHOT_PATH,
         headers: target.headers(),
         maxResponseBytes: MAX_RESPONSE_BYTES,
         signal: watch.signal,
       };
-      const response = fromBinary(InstallSnapshotResponseSchema, await upload(session, call, messages));
-      return Number(response.receivedBytes);
+      return fromBinary(InstallSnapshotResponseSchema, await upload(session, call, messages));
     };
     try {
       if (descriptor === undefined || reader === undefined) {
@@ -251,10 +253,13 @@ export class SnapshotSender {
         return 0;
       }
       const size = Number(descriptor.sizeBytes);
-      const held = await install(only(headerPart(target, encoded, true)));
+      const probed = await install(only(headerPart(target, encoded, true)));
+      const held = Number(probed.receivedBytes);
       const from = held <= size ? held : 0;
       watch.moved();
-      const received = await install(this.#body(target, encoded, reader, from, size, watch));
+      const source = probed.readsReceipts ? reader : refusingReceipts(target, reader);
+      const body = this.#body(target, encoded, source, from, size, watch);
+      const received = Number((await install(body)).receivedBytes);
       if (received !== size) {
         throw new TransportError(
           "rejected",
@@ -270,7 +275,7 @@ export class SnapshotSender {
   async *#body(
     target: SnapshotTarget,
     encoded: Uint8Array,
-    reader: SnapshotReader,
+    reader: Pick<SnapshotReader, "read">,
     from: number,
     size: number,
     watch: StallWatch,
@@ -304,6 +309,25 @@ export class SnapshotSender {
       offset += data.length;
     }
   }
+}
+
+/** A peer that does not know receipts would pass them to its state machine as a part of the state. */
+function refuseReceipts({ to }: SnapshotTarget, firstChunk: Uint8Array): void {
+  if (!startsWithReceipts(firstChunk)) return;
+  throw new TransportError(
+    "rejected",
+    `node ${to} cannot read the receipts of idempotency keys in this snapshot: upgrade it, or remove it from the group`,
+  );
+}
+
+function refusingReceipts(target: SnapshotTarget, reader: SnapshotReader): Pick<SnapshotReader, "read"> {
+  return {
+    read: async (offset, maxBytes, memory) => {
+      const chunk = await reader.read(offset, maxBytes, memory);
+      if (offset === 0) refuseReceipts(target, chunk);
+      return chunk;
+    },
+  };
 }
 
 function headerPart({ group }: SnapshotTarget, message: Uint8Array, probe: boolean): MessageParts {

@@ -21,6 +21,7 @@ export function bytesTraits(stateMachine: StateMachine): MachineTraits {
     replaysFromSnapshot: () => false,
     hadUndeclaredNames: () => false,
     resultOfSkipped: () => undefined,
+    takesKeys: true,
     typedFormat: () => 1,
     leaderTasks: new TaskHealth(),
   };

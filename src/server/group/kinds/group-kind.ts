@@ -32,6 +32,8 @@ export interface MachineTraits {
   resultOfSkipped(): Uint8Array | undefined;
   /** Returns the format of typed machines that a new member must support. */
   typedFormat(): number;
+  /** Whether `write` takes idempotency keys. A typed machine has its own. */
+  readonly takesKeys: boolean;
   /** Records the failures of the group's `whileLeader` tasks. */
   readonly leaderTasks: TaskHealth;
   /** Absent if operators cannot read the state. */

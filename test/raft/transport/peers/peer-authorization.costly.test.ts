@@ -31,6 +31,8 @@ const RPCS: Readonly<Record<Rpc, (client: Client<Service>, headers: Headers) => 
       if (error) throw connectErrorOf(error);
   },
   sendRaftCommand: (client, headers) => client.sendRaftCommand({}, { headers }),
+  sendKeyedCommand: (client, headers) => client.sendKeyedCommand({}, { headers }),
+  getKeyedResult: (client, headers) => client.getKeyedResult({}, { headers }),
   sendRaftConfChange: (client, headers) =>
     client.sendRaftConfChange(
       { message: toBinary(ConfChangeV2Schema, create(ConfChangeV2Schema)) },
@@ -90,10 +92,18 @@ type Caller = (typeof CALLERS)[keyof typeof CALLERS];
 const state = { isMember: true, problem: "" };
 const received: string[] = [];
 const learned: string[] = [];
+const takeCommand = async () => {
+  received.push("a command");
+  return create(WriteResponseSchema);
+};
 const HANDLERS = {
-  takeCommand: async () => {
-    received.push("a command");
-    return create(WriteResponseSchema);
+  takeCommand,
+  keyed: {
+    takeCommand,
+    resultAt: () => {
+      received.push("a query for a result");
+      return "none" as const;
+    },
   },
   proposeConfChange: async () => {
     received.push("a change");

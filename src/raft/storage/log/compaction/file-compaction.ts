@@ -5,6 +5,7 @@ import { canReplaceOpenFiles } from "../../lmdb/copy-and-swap.js";
 import { StorageFault } from "../../storage-fault.js";
 import type { LogEnvironment } from "../environment.js";
 import type { GroupChange } from "../group-change.js";
+import type { KeyChanges } from "../key-changes.js";
 import { LogRewrite, type LogRewriteOptions } from "./log-rewrite.js";
 
 export interface FileCompactionOptions extends Omit<LogRewriteOptions, "environment"> {
@@ -53,9 +54,9 @@ export class FileCompaction {
     this.#rewrite?.batchBegins(changes);
   }
 
-  batchEnded(): void {
+  batchEnded(keys?: KeyChanges): void {
     this.#batch = undefined;
-    this.#rewrite?.batchEnded();
+    this.#rewrite?.batchEnded(keys);
   }
 
   /** Starts a compaction if it is worthwhile. Errors are logged, and do not affect the log in use. */

@@ -10,8 +10,10 @@ import { NEW_LOG_PREFIX, requireSpaceFor } from "../../storage-files.js";
 import { LogEnvironment } from "../environment.js";
 import type { IndexSpan } from "../garbage.js";
 import type { GroupChange } from "../group-change.js";
+import type { KeyChanges } from "../key-changes.js";
 import type { LogExtent } from "../records/record-values.js";
 import type { SharedLog } from "../shared-log.js";
+import { KeyCopy } from "./key-copy.js";
 import { SharedCopy } from "./shared-copy.js";
 
 export interface LogRewriteOptions {
@@ -49,6 +51,7 @@ const MAX_COPIES = 4n;
 
 export class LogRewrite {
   readonly #options: LogRewriteOptions;
+  readonly #keys: KeyCopy;
   #abandoned = false;
   /** The lowest and highest index ever copied. */
   #lowest: LogIndex | undefined;
@@ -63,6 +66,7 @@ export class LogRewrite {
 
   constructor(options: LogRewriteOptions) {
     this.#options = options;
+    this.#keys = new KeyCopy(options.environment);
   }
 
   /** Must be called before every batch is written. */
@@ -73,7 +77,8 @@ export class LogRewrite {
     if (first !== undefined) this.#copied = minOf(this.#copied, first - 1n);
   }
 
-  batchEnded(): void {
+  batchEnded(keys?: KeyChanges): void {
+    if (keys !== undefined) this.#keys.written(keys);
     this.#batchIsInFlight = false;
     this.#changing = undefined;
     this.#wake();
@@ -105,7 +110,10 @@ export class LogRewrite {
   async #fill(copy: LogEnvironment, swap: () => Promise<void>): Promise<void> {
     const { environment, shared, exclusively } = this.#options;
     const others = new SharedCopy(environment, copy, shared);
-    const pass = async (): Promise<boolean> => (await this.#copyOthers(copy, others)) && this.#copyMost(copy);
+    const pass = async (): Promise<boolean> => {
+      while (!this.#abandoned && (await this.#keys.copySome(copy))) await nextTurn();
+      return (await this.#copyOthers(copy, others)) && this.#copyMost(copy);
+    };
     // Two passes: while one part is copied, a lot may be written to the other.
     while ((await pass()) && (await pass())) {
       if (await exclusively(() => this.#finish(copy, others, swap))) return;
@@ -167,6 +175,7 @@ export class LogRewrite {
       await others.copyRecords();
     }
     while (this.#missing() > 0n) await this.#writeSlice(copy, this.#readSlice(LAST_SLICE_BYTES));
+    while (await this.#keys.copySome(copy));
     // The format may have changed meanwhile.
     if (environment.hasRuns) copy.useRuns();
     const records = environment.readAllRecords();

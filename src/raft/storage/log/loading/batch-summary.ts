@@ -1,7 +1,9 @@
 // Says what a lost batch contains, for the log of a start and for the tools.
 
 import { LogDatabase } from "../../../../gen/records/raft_pb.js";
+import type { GroupId } from "../../../core/types.js";
 import { readGroupKey } from "../records/group-keys.js";
+import { groupOfPage } from "../records/key-records.js";
 import { readEntryKey } from "../records/keys.js";
 import type { Put } from "../write-set.js";
 import type { LostBatch } from "./lost-batch.js";
@@ -16,9 +18,7 @@ export interface BatchSummary {
 
 export function summarizeBatch({ puts }: LostBatch): BatchSummary {
   const counts = puts.map(entriesIn);
-  const groups = new Set(
-    puts.map(({ database, key }) => (database === LogDatabase.GROUPS ? readGroupKey(key)?.groupId : 0n)),
-  );
+  const groups = new Set(puts.map(groupOf));
   return {
     entries: counts.reduce((sum, count) => sum + count, 0),
     records: counts.filter((count) => count === 0).length,
@@ -29,6 +29,11 @@ export function summarizeBatch({ puts }: LostBatch): BatchSummary {
 export function describeLostBatch(batch: LostBatch): string {
   const { entries, records } = summarizeBatch(batch);
   return `${entries} entries and ${records} other records, whose commit was interrupted: the next start restores them, and they count here`;
+}
+
+function groupOf({ database, key }: Put): GroupId | undefined {
+  if (database === LogDatabase.KEYS) return groupOfPage(key);
+  return database === LogDatabase.GROUPS ? readGroupKey(key)?.groupId : 0n;
 }
 
 function entriesIn({ database, key }: Put): number {

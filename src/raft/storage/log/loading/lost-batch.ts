@@ -8,6 +8,7 @@ import { pageTransaction } from "../../lmdb/lmdb-page.js";
 import { databaseName, type KeySpan, readTree, type TreeItem } from "../../lmdb/lmdb-tree.js";
 import { PageSet } from "../../lmdb/page-set.js";
 import { GROUPS_DATABASE } from "../records/group-keys.js";
+import { KEYS_DATABASE } from "../records/key-records.js";
 import { ENTRIES_DATABASE, RECORD_KEYS, recordKeyBytes } from "../records/keys.js";
 import { type BatchName, checksumOf, isSameBatch, readReceipt } from "../records/receipt.js";
 import type { Put } from "../write-set.js";
@@ -24,6 +25,7 @@ const SCAN_PAGES = 1024;
 const NAMED_DATABASES: ReadonlyMap<string, LogDatabase> = new Map([
   [ENTRIES_DATABASE, LogDatabase.ENTRIES],
   [GROUPS_DATABASE, LogDatabase.GROUPS],
+  [KEYS_DATABASE, LogDatabase.KEYS],
 ]);
 
 /**

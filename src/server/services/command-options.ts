@@ -1,10 +1,10 @@
 // Connects a call to an application's Connect service with the typed commands that it runs.
 
 import type { HandlerContext } from "@connectrpc/connect";
-import { CALL_KEYS, CallKeys, type OptionsWithKeys } from "../protocol/keys/call-keys.js";
-import type { CommandOptions } from "../protocol/keys/command-options.js";
-import { RepeatableHandler } from "../protocol/keys/repeatable-handler.js";
-import { IDEMPOTENCY_KEY_HEADER, isIdempotent } from "../protocol/retry-safety.js";
+import { CALL_KEYS, CallKeys, type OptionsWithKeys } from "../../protocol/keys/call-keys.js";
+import type { CommandOptions } from "../../protocol/keys/command-options.js";
+import { RepeatableHandler } from "../../protocol/keys/repeatable-handler.js";
+import { IDEMPOTENCY_KEY_HEADER, isIdempotent } from "../../protocol/retry-safety.js";
 
 /** Each run of a handler has its own request headers, which copies of its context share. */
 const keysOfRun = new WeakMap<Headers, CallKeys>();

@@ -1,0 +1,56 @@
+// A keyed entry carries its idempotency key in its `context`, as a tag: a magic number, the retention, the hash of the key, and the
+// hash of the request. The command itself is unchanged.
+
+import { hash } from "node:crypto";
+
+/** The number of a retention is also that of its table of receipts. */
+export const LONG_RETENTION = 1;
+export const SHORT_RETENTION = 2;
+
+const MAGIC = Buffer.from("rnk");
+const RETENTION_AT = MAGIC.length;
+const HASH_BYTES = 12;
+const KEY_AT = RETENTION_AT + 1;
+const FINGERPRINT_AT = KEY_AT + HASH_BYTES;
+export const TAG_BYTES: number = FINGERPRINT_AT + HASH_BYTES;
+
+/** A digest as a string costs less than one in a buffer of its own. */
+export function digestOf(data: Uint8Array | string): string {
+  return hash("sha256", data, "binary");
+}
+
+/** @param request the `digestOf` what a retry must repeat */
+export function tagOf(key: string, request: string, isOfOneCall: boolean): Uint8Array {
+  const tag = Buffer.allocUnsafe(TAG_BYTES);
+  tag.set(MAGIC);
+  tag[RETENTION_AT] = isOfOneCall ? SHORT_RETENTION : LONG_RETENTION;
+  tag.write(digestOf(key), KEY_AT, HASH_BYTES, "latin1");
+  tag.write(request, FINGERPRINT_AT, HASH_BYTES, "latin1");
+  return tag;
+}
+
+/** Another implementation of Raft may put anything into a context. */
+export function isTag(context: Uint8Array): boolean {
+  if (context.length !== TAG_BYTES) return false;
+  const hasMagic = context[0] === MAGIC[0] && context[1] === MAGIC[1] && context[2] === MAGIC[2];
+  return hasMagic && (retentionOf(context) === LONG_RETENTION || retentionOf(context) === SHORT_RETENTION);
+}
+
+export function retentionOf(tag: Uint8Array): number {
+  return tag[RETENTION_AT] ?? 0;
+}
+
+/** Returns 32 bits of the key's hash. Each of its three words is independent of the others. */
+export function keyWord(tag: Uint8Array, word: 0 | 1 | 2): number {
+  const at = KEY_AT + 4 * word;
+  const low = (tag[at] ?? 0) | ((tag[at + 1] ?? 0) << 8) | ((tag[at + 2] ?? 0) << 16);
+  return (low | ((tag[at + 3] ?? 0) << 24)) >>> 0;
+}
+
+export function isSameKey(one: Uint8Array, other: Uint8Array): boolean {
+  return Buffer.compare(one.subarray(0, FINGERPRINT_AT), other.subarray(0, FINGERPRINT_AT)) === 0;
+}
+
+export function isSameRequest(one: Uint8Array, other: Uint8Array): boolean {
+  return Buffer.compare(one.subarray(0, TAG_BYTES), other.subarray(0, TAG_BYTES)) === 0;
+}

@@ -1,0 +1,64 @@
+// What a group needs from its process to accept idempotency keys: a place for their receipts, and calls to the other members.
+
+import { PlacementCenterService } from "../../gen/service_pb.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { KnownResult, ReceiptStore } from "../../raft/runtime/ports/receipts.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { KeyedWrites } from "../../raft/runtime/receipts/keyed-writes.js";
+import { Receipts } from "../../raft/runtime/receipts/receipts.js";
+import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
+import type { HostProcess } from "../process/host-process.js";
+
+const RESPONSE_TIMEOUT_MS = 1_000;
+/** Writes that are retried meanwhile share one survey of the members. */
+const OBSTACLE_VALID_MS = 250;
+
+export class GroupKeys implements KeyedWrites {
+  readonly receipts: Receipts;
+  #survey: Promise<string | undefined> | undefined;
+  #validUntilMs = Number.POSITIVE_INFINITY;
+
+  /** @param node is not called before the node has started */
+  constructor(
+    private readonly host: Pick<HostProcess, "clock" | "logUpgrade">,
+    store: ReceiptStore,
+    private readonly dialer: PeerDialer,
+    private readonly node: () => Pick<RaftNode, "id" | "clusterId" | "membership">,
+  ) {
+    this.receipts = new Receipts(store, host.clock);
+  }
+
+  findObstacle(): Promise<string | undefined> {
+    const { clock, logUpgrade } = this.host;
+    if (this.#survey !== undefined && clock.nowMs() < this.#validUntilMs) return this.#survey;
+    this.#validUntilMs = Number.POSITIVE_INFINITY;
+    this.#survey = logUpgrade.findObstacleToKeys(this.node().membership.addresses).finally(() => {
+      this.#validUntilMs = clock.nowMs() + OBSTACLE_VALID_MS;
+    });
+    return this.#survey;
+  }
+
+  queryResult(index: LogIndex): readonly Promise<KnownResult>[] {
+    const { id, membership } = this.node();
+    const others = [...membership.addresses].filter(([member]) => member !== id);
+    return others.map(([, address]) => this.#resultOf(address, index));
+  }
+
+  async #resultOf(address: string, index: LogIndex): Promise<KnownResult> {
+    const { id, clusterId } = this.node();
+    const headers = { [CLUSTER_HEADER]: clusterHeader(clusterId), [FROM_HEADER]: id.toString() };
+    try {
+      const { result, isBehind } = await callUnary(
+        this.dialer.dial(address),
+        PlacementCenterService.method.getKeyedResult,
+        { index },
+        { headers, timeoutMs: RESPONSE_TIMEOUT_MS },
+      );
+      return result ?? (isBehind ? "notApplied" : "none");
+    } catch {
+      return "none";
+    }
+  }
+}
