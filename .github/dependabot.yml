@@ -27,6 +27,32 @@ updates:
         patterns: ["*"]
 
   - package-ecosystem: docker
-    directory: /deploy
+    directories: ["/deploy", "/deploy/seats"]
     schedule:
       interval: monthly
+
+  - package-ecosystem: gomod
+    directories: ["/bench/libraries", "/examples/other-languages/go", "/test/programs/go-client"]
+    schedule:
+      interval: monthly
+    groups:
+      go:
+        patterns: ["*"]
+
+  - package-ecosystem: pip
+    directory: /examples/placement-center
+    schedule:
+      interval: monthly
+    groups:
+      # grpcio-tools requires matching versions of grpcio and protobuf.
+      python:
+        patterns: ["*"]
+
+  - package-ecosystem: cargo
+    directory: /test/programs/raft-rs
+    schedule:
+      interval: monthly
+    ignore:
+      # raft-rs requires version 2.
+      - dependency-name: protobuf
+        update-types: ["version-update:semver-major"]
