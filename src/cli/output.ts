@@ -4,12 +4,19 @@ import { once } from "node:events";
 import { writeSync } from "node:fs";
 import { Socket } from "node:net";
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { styleText } from "node:util";
 import { type NodeAddresses, withAddresses } from "../protocol/node-addresses.js";
-import { type Colour, paintFor } from "./colours.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 import { printableLine, printableText } from "./printable.js";
 
 const STDOUT = 1;
+
+export type Colour = "red" | "green" | "yellow" | "dim" | "bold";
+
+/** Colours text for a terminal that allows it. Scripts read a pipe, so it gets no colours, even with FORCE_COLOR. */
+export function paint(colour: Colour, text: string): string {
+  return process.stdout.isTTY ? styleText(colour, text) : text;
+}
 
 /** The destination of a command's output. Tests pass their own. */
 export interface Output {
@@ -63,7 +70,7 @@ export class ProcessOutput implements Output {
 
   line(text: string, colour?: Colour): void {
     const line = printableLine(text);
-    const painted = colour && line.replace(/^\S+/, (word) => paintFor(process.stdout)(colour, word));
+    const painted = colour && line.replace(/^\S+/, (word) => paint(colour, word));
     this.#write(Buffer.from(`${painted ?? line}\n`));
   }
 

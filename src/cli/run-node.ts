@@ -3,7 +3,6 @@
 import pino from "pino";
 import type { AnyPlacementConfig } from "../store/config.js";
 import { startPlacementCenter } from "../store/server.js";
-import { paintFor } from "./colours.js";
 import type { LogLevel } from "./config/settings.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 import { logToStandardOutput } from "./log/log-output.js";
@@ -95,6 +94,5 @@ export async function runNode(
 }
 
 function prettyLines(): pino.DestinationStream {
-  const paint = paintFor(process.stdout);
-  return { write: (line) => void process.stdout.write(prettyLine(line, paint)) };
+  return { write: (line) => void process.stdout.write(prettyLine(line)) };
 }

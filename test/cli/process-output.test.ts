@@ -85,10 +85,16 @@ describe("output to a pipe", () => {
     expect(json).not.toMatch(/\p{Cc}/u);
   });
 
-  test("a terminal shows only the first word of a line in its colour", () => {
-    const pipe = Object.assign(new Pipe(true), { hasColors: () => true });
+  test.each([
+    ["a terminal shows only the first word of a line in its colour", true, 8, "\u001b[32mok\u001b[39m"],
+    ["a terminal without colours gets plain text", true, 1, "ok"],
+    ["a pipe gets plain text", false, 8, "ok"],
+  ])("%s", (_, isTTY, depth, word) => {
+    vi.stubEnv("FORCE_COLOR", isTTY ? undefined : "1");
+    onTestFinished(() => void vi.unstubAllEnvs());
+    const pipe = Object.assign(new Pipe(isTTY), { getColorDepth: () => depth });
     new ProcessOutput().line("ok  \u001b[31m", "green");
-    expect(String(pipe.received)).toBe("\u001b[32mok\u001b[0m  \\u001b[31m\n");
+    expect(String(pipe.received)).toBe(`${word}  \\u001b[31m\n`);
   });
 
   test.each([

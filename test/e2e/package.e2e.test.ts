@@ -26,6 +26,8 @@ import { blocksOf, freeDecade, runScript, saveFiles } from "./script.js";
 
 /** npm installs the build tools, and builds the package. */
 const GIT_TIMEOUT_MS = 450_000;
+const OLDEST_TYPESCRIPT = "typescript@5.7.3";
+const COMPILER_SETTINGS = words`--module nodenext --target es2023 --strict --declaration --types node --skipLibCheck false`;
 
 const releases = mkdtempSync(join(tmpdir(), "raft-node-release-"));
 const project = new NpmProject("module");
@@ -210,6 +212,15 @@ test("a library that does not import raft-node/advanced can export values of inf
   expect(compile(project, "library.ts")).toBe("");
 });
 
+test("the oldest TypeScript that the manual names compiles a library, a database and its client", () => {
+  const tools = temporaryFolder();
+  npm(tools, "install", "--prefix", tools, "--no-audit", "--prefer-offline", OLDEST_TYPESCRIPT);
+  const sources = { "library.ts": LIBRARY, "database.mts": DATABASE, "database-client.mts": DATABASE_CLIENT };
+  for (const [name, code] of Object.entries(sources)) project.write(name, code);
+  const compiler = join(tools, "node_modules/typescript/bin/tsc");
+  expect(project.node(compiler, ...COMPILER_SETTINGS, ...Object.keys(sources))).toBe("");
+});
+
 test("the documented examples compile with --strict and without skipLibCheck, and run", async () => {
   await runExamples(project);
 });
@@ -320,8 +331,7 @@ async function runExamples(target: NpmProject): Promise<void> {
 /** Returns the compiler's complaints. */
 function compile(target: NpmProject, ...sources: readonly string[]): string {
   const compiler = join(PROJECT_ROOT, "node_modules/typescript/bin/tsc");
-  const settings = words`--module nodenext --target es2023 --strict --declaration --types node`;
-  return target.node(compiler, ...settings, "--skipLibCheck", "false", ...sources);
+  return target.node(compiler, ...COMPILER_SETTINGS, ...sources);
 }
 
 function codeOf(path: string, language: string): string {

@@ -1,7 +1,7 @@
 // Formats a node's JSON log as readable lines, for nodes that run in a terminal.
 
 import { parseJson } from "../../util/json.js";
-import type { Colour, Paint } from "../colours.js";
+import { type Colour, paint } from "../output.js";
 import { printableLine } from "../printable.js";
 
 const LEVELS: ReadonlyMap<unknown, readonly [name: string, colour: Colour]> = new Map([
@@ -16,7 +16,7 @@ const LEVELS: ReadonlyMap<unknown, readonly [name: string, colour: Colour]> = ne
 const HIDDEN_FIELDS: ReadonlySet<string> = new Set(["level", "time", "pid", "node", "msg"]);
 
 /** Formats one line of pino's JSON output. Returns any other line unchanged. */
-export function prettyLine(line: string, paint: Paint): string {
+export function prettyLine(line: string): string {
   const fields = fieldsOf(line);
   if (fields === undefined) return line;
   const time = new Date(Number(fields["time"])).toTimeString().slice(0, 8);

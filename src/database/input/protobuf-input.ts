@@ -10,10 +10,7 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import { isReflectMessage, type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect";
-import { keepByteOrderMarks } from "../../util/protobuf/byte-order-mark.js";
 import { type Fields, setField } from "../protocol/values/object-kinds.js";
-
-keepByteOrderMarks();
 
 /** protobuf-es refuses to read deeper messages. */
 const MAX_DEPTH = 100;

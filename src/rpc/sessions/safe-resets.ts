@@ -6,10 +6,20 @@ import {
   type ClientHttp2Stream,
   connect,
   constants,
+  type Http2Session,
   type SecureClientSessionOptions,
 } from "node:http2";
 import { addAbortSignal } from "node:stream";
+import { ResetLimiter } from "../http2/reset-limiter.js";
 
+/**
+ * Before 1.72, nghttp2 ends a session after 10,000 header blocks for reset streams, plus 330 a second, and a response has up to two.
+ * Calls that time out cause them, because the server responds at the same deadline. Beyond this rate, a reset waits for that response.
+ */
+const PROMPT_RESETS = { streamResetBurst: 2_000, streamResetsPerSecond: 100 };
+const LATE_RESET_MS = 200;
+
+const promptResets = new WeakMap<Http2Session, ResetLimiter>();
 const socketControllers = new WeakMap<ClientHttp2Session, AbortController>();
 
 /** Opens a session whose socket `destroySoon` can destroy. Node.js exposes only a proxy of it, but passes the signal to the real one. */
@@ -33,8 +43,17 @@ export function cancelSoon(stream: ClientHttp2Stream): void {
   setImmediate(() => stream.close(constants.NGHTTP2_CANCEL));
 }
 
-/** Resets a stream, and drops its unread data. It must be called from `setImmediate`. */
-export function resetNow(stream: ClientHttp2Stream): void {
+/** Releases the stream of a call that has ended, and drops its unread data. */
+export function cancelCall(stream: ClientHttp2Stream): void {
+  const { session } = stream;
+  if (session === undefined) return;
+  const limiter = promptResets.get(session) ?? new ResetLimiter(PROMPT_RESETS);
+  promptResets.set(session, limiter);
+  if (stream.state.remoteClose === 1 || limiter.admit()) setImmediate(resetNow, stream);
+  else setTimeout(resetNow, LATE_RESET_MS, stream).unref();
+}
+
+function resetNow(stream: ClientHttp2Stream): void {
   if (stream.closed) stream.destroy();
   else if (stream.writableEnded) stream.close(constants.NGHTTP2_CANCEL);
   // `close` ends a request before it resets it, so the server would take an unfinished one for complete, even an empty one.

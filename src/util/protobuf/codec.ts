@@ -11,11 +11,8 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import { BackwardWriter } from "./backward-writer.js";
-import { keepByteOrderMarks } from "./byte-order-mark.js";
 import { codecSource, isCompilable } from "./codec-source.js";
 import { delimitedBytes, NO_BYTES, SIZES, UNSUPPORTED, unsupported, WireReader } from "./wire.js";
-
-keepByteOrderMarks();
 
 interface Codec<D extends DescMessage = DescMessage> {
   read(reader: WireReader, end: number, depth: number): MessageShape<D>;

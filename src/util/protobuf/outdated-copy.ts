@@ -1,10 +1,11 @@
-// Corrects an outdated protobuf-es in the program around the node. If the program pins one, package managers install a second copy
-// for this package without a word.
+// Corrects an outdated protobuf-es in the program around the node. Before 2.17, it drops U+FEFF from the start of a string, so nodes
+// would read different keys from the same log entry. If the program pins one, package managers install a second copy for this
+// package without a word.
 
 import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
+import type * as Wire from "@bufbuild/protobuf/wire";
 import { messageOf } from "../thrown.js";
-import { dropsByteOrderMarks, keepByteOrderMarks } from "./byte-order-mark.js";
 
 const WIRE = "@bufbuild/protobuf/wire";
 const COMMONJS_FOLDER = /(?<=[\\/]dist[\\/])(cjs|commonjs)(?=[\\/]wire[\\/])/;
@@ -36,8 +37,21 @@ function correctCopy(commonJsFile: string): void {
   if (!dropsByteOrderMarks(load(commonJsFile))) return;
   const moduleFile = commonJsFile.replace(COMMONJS_FOLDER, "esm");
   // The build that shows the fault comes last, so that a start after a failure tries again.
-  if (existsSync(moduleFile)) keepByteOrderMarks(load(moduleFile));
-  keepByteOrderMarks(load(commonJsFile));
+  if (existsSync(moduleFile)) correctBuild(load(moduleFile));
+  correctBuild(load(commonJsFile));
+}
+
+function dropsByteOrderMarks(wire: typeof Wire): boolean {
+  return wire.getTextEncoding().decodeUtf8(Buffer.from("\ufeff")) === "";
+}
+
+function correctBuild(wire: typeof Wire): void {
+  const lenient = new TextDecoder("utf-8", { ignoreBOM: true });
+  const strict = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
+  wire.configureTextEncoding({
+    ...wire.getTextEncoding(),
+    decodeUtf8: (bytes, isStrict) => (isStrict === true ? strict : lenient).decode(bytes),
+  });
 }
 
 function ownCopyOf(program: string): string | undefined {

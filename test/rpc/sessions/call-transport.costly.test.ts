@@ -23,9 +23,9 @@ function dial(port: number) {
   return { dialer, transport, client: createClient(KvService, transport) };
 }
 
-// Node.js 24 and later close a connection after 1,000 frames for cancelled streams.
+// Node.js counts some frames that arrive for cancelled streams, and closes the connection if they are too many.
 test.each([
-  { what: "a busy stream", calls: 1, messages: 3_000 },
+  { what: "a busy stream", calls: 1, messages: 12_000 },
   { what: "many streams", calls: 200, messages: 15 },
   { what: "many unary calls", calls: 1_200, messages: undefined },
 ])("cancelling $what with responses in flight spares the other calls", async ({ calls, messages }) => {

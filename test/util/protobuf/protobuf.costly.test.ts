@@ -9,13 +9,11 @@ import {
   ScalarType,
   toBinary,
 } from "@bufbuild/protobuf";
-import { configureTextEncoding, getTextEncoding } from "@bufbuild/protobuf/wire";
 import * as fc from "fast-check";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { PutRequestSchema, TxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { KeyValueSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { KvCommandSchema, KvResultSchema } from "../../../src/gen/records/store_pb.js";
-import { keepByteOrderMarks } from "../../../src/util/protobuf/byte-order-mark.js";
 import { decodeMessage, encodeMessage } from "../../../src/util/protobuf/codec.js";
 import { propertyRuns } from "../../support/property.js";
 
@@ -127,11 +125,7 @@ test("a process that forbids code generation falls back to protobuf-es", () => {
   expect(decoded).toEqual(create(PutRequestSchema, { lease: 5n }));
 });
 
-test("a string keeps its byte order mark with a version of protobuf-es that drops it", () => {
-  const encoding = getTextEncoding();
-  onTestFinished(() => configureTextEncoding(encoding));
-  configureTextEncoding({ ...encoding, decodeUtf8: (bytes) => new TextDecoder().decode(bytes) });
-  keepByteOrderMarks();
+test("a string keeps its byte order mark", () => {
   const key = "\ufeffconfig";
   expect(decodeMessage(KeyValueSchema, encodeMessage(KeyValueSchema, { key })).key).toBe(key);
 });
