@@ -88,6 +88,10 @@ const FORMATS = [
       "prefixedBounds",
       // Idempotency keys go on ageing after a clock that was far ahead has been corrected.
       "correctedClock",
+      // The outcomes of commands with idempotency keys are stored in log order.
+      "orderedOutcomes",
+      // The replicas of a database write a receipt when they drop an outcome, and entries carry none.
+      "lateReceipts",
     ],
   },
 ] as const;

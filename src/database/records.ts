@@ -19,6 +19,8 @@ export const RecordKind = {
   session: "j",
   /** A bucket of idempotency keys whose outcomes are gone. */
   displacedKeys: "k",
+  /** Like `idempotencyKey`, but in log order, so that the records of a batch share their pages. */
+  orderedOutcome: "l",
   /** A piece of the text of a state in memory. An empty one stands for a step of work that has produced no text. */
   state: "s",
   /** One entry in a table of a durable machine. */

@@ -55,6 +55,12 @@ export class DatabaseEngine implements Engine {
   ) {
     this.#receipts = new Receipts(backend);
     database.receipts = this.#receipts;
+    backend.ledger.keepReceipt = (entry, neighbours) => {
+      const changes = this.#receipts.changesFor(entry, neighbours);
+      if (changes.length === 0) return;
+      backend.write(changes);
+      database.onReceipt?.();
+    };
   }
 
   static async open(schema: DatabaseSchema, context: EngineContext): Promise<DatabaseEngine> {

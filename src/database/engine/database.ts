@@ -34,7 +34,7 @@ export class Database {
   hold: Promise<void> | undefined;
   /** @internal Undefined while `previous` applies. */
   receipts: Receipts | undefined;
-  /** @internal Is called when this node has written a receipt as the leader. */
+  /** @internal Is called when this node has written a receipt. */
   onReceipt: (() => void) | undefined;
   /** @internal Defined while this node leads a database with leases. */
   countdowns: LeaseCountdowns | undefined;

@@ -1,17 +1,18 @@
-// A receipt proves that a command with an idempotency key has run, because the ledger has room only for the latest outcomes. It is
-// one of the entry's writes, so only the leader decides about it, and version 0.13.0 stores it like any other record.
+// A receipt proves that a command with an idempotency key has run, because the ledger has room only for the latest outcomes.
 //
 // The key of a receipt begins with the end of the period in which it expires. A lookup must thus try each open period, but the
-// expired receipts are one range.
+// expired receipts are one range. A hash follows, so a single receipt would cost a page of the file. Each replica therefore writes
+// one only when the ledger drops its outcome, and then also writes those of the ledger's other keys that belong beside it.
 
 import { CALL_KEY_RETENTION_MS, isKeyOfOneCall } from "../../protocol/retry-safety.js";
 import type { Bounds } from "../../util/rows.js";
+import { hasFeature } from "../formats.js";
 import { hashOfKey } from "../ledger/fingerprint.js";
-import { KEY_RETENTION_MS } from "../ledger/idempotency-keys.js";
+import { KEY_RETENTION_MS, type KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { Ledger } from "../ledger/ledger.js";
-import { RecordKind } from "../records.js";
+import { type RecordChange, RecordKind, type StateRecord } from "../records.js";
 import type { CountedSource } from "../state/buffered-records.js";
-import { AFTER_PREFIX } from "../tables/table.js";
+import { AFTER_PREFIX, type RecordAccess } from "../tables/table.js";
 import type { Transaction } from "./transaction.js";
 
 const PERIODS_PER_RETENTION = 4;
@@ -19,18 +20,15 @@ const PERIODS_PER_RETENTION = 4;
 const END_DIGITS = 8;
 /** Each new receipt removes this many expired ones, so the removal keeps pace with any rate of commands. */
 const REMOVED_PER_RECEIPT = 2;
-/** The pause after a search for expired receipts has found too few. */
-const SEARCH_PAUSE_MS = 1_000;
 const ALL_RECEIPTS: Bounds = { start: RecordKind.receipt, end: RecordKind.receipt + AFTER_PREFIX };
 
 interface AppliedState {
   readonly records: CountedSource;
-  readonly ledger: Pick<Ledger, "keyClockMs" | "keyClockAt">;
+  readonly access: Pick<RecordAccess, "range">;
+  readonly ledger: Pick<Ledger, "format" | "keyClockMs" | "keyClockAt">;
 }
 
 export class Receipts {
-  #searchAtMs = 0;
-
   constructor(private readonly applied: AppliedState) {}
 
   /** The receipts whose period has ended. */
@@ -60,26 +58,40 @@ export class Receipts {
     return false;
   }
 
-  /** @param nowMs the time of the command */
-  add(transaction: Transaction, key: string, nowMs: number): void {
-    this.#removeSomeExpired(transaction);
-    const retentionMs = retentionOf(key);
-    const expiresMs = this.applied.ledger.keyClockAt(nowMs) + retentionMs;
-    const recordKey = prefixOf(periodEnd(expiresMs, retentionMs)) + hashOfKey(key);
-    transaction.write(recordKey, expiresMs.toString(36), undefined);
+  /**
+   * Before the format with `lateReceipts`, the leader adds the receipt to the writes of the command. Returns whether it has.
+   * @param nowMs the time of the command
+   */
+  addTo(transaction: Transaction, key: string, nowMs: number): boolean {
+    const { ledger } = this.applied;
+    if (hasFeature(ledger.format, "lateReceipts")) return false;
+    for (const [expired, text] of this.#dueForRemoval(transaction, 1))
+      transaction.write(expired, undefined, text);
+    transaction.write(...receiptOf({ key, timeMs: ledger.keyClockAt(nowMs) }), undefined);
+    return true;
   }
 
-  #removeSomeExpired(transaction: Transaction): void {
-    const { keyClockMs } = this.applied.ledger;
-    if (keyClockMs < this.#searchAtMs) return;
-    let removed = 0;
-    for (const [key, text] of transaction.range(this.expired, REMOVED_PER_RECEIPT)) {
-      transaction.write(key, undefined, text);
-      removed += 1;
-      if (removed === REMOVED_PER_RECEIPT) return;
-    }
-    this.#searchAtMs = keyClockMs + SEARCH_PAUSE_MS;
+  /** Returns the writes that are due when the ledger drops an outcome. They depend only on the applied state. */
+  changesFor(dropped: KeyedOutcome, neighbours: readonly KeyedOutcome[]): RecordChange[] {
+    const { access, records, ledger } = this.applied;
+    const isValid = ({ key, timeMs }: KeyedOutcome): boolean =>
+      timeMs + retentionOf(key) >= ledger.keyClockMs;
+    if (!isValid(dropped) || records.has(receiptOf(dropped)[0])) return [];
+    const added = neighbours.filter(isValid).map(receiptOf);
+    const removed = this.#dueForRemoval(access, added.length);
+    return [...added, ...removed.map(([key]): RecordChange => [key, undefined])];
   }
+
+  #dueForRemoval(source: AppliedState["access"], added: number): StateRecord[] {
+    const limit = REMOVED_PER_RECEIPT * added;
+    return Iterator.from(source.range(this.expired, limit)).take(limit).toArray();
+  }
+}
+
+function receiptOf({ key, timeMs }: Pick<KeyedOutcome, "key" | "timeMs">): StateRecord {
+  const retentionMs = retentionOf(key);
+  const expiresMs = timeMs + retentionMs;
+  return [prefixOf(periodEnd(expiresMs, retentionMs)) + hashOfKey(key), expiresMs.toString(36)];
 }
 
 function retentionOf(key: string): number {

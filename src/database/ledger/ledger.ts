@@ -33,6 +33,9 @@ const FAILED_EARLIER = `${Outcome.failed}the handler threw during an earlier att
 /** The `version` of a header after format 1. A library that knows only format 1 finds it too high, and refuses the state. */
 const REFUSED_BY_FORMAT_1 = MAX_VERSION;
 
+/** A log index in base 36. */
+const INDEX_DIGITS = 13;
+
 export interface DatabaseOrigin {
   /** The index of the entry that has made the state a database. */
   readonly index: LogIndex;
@@ -71,6 +74,8 @@ export class Ledger {
   database: DatabaseOrigin | undefined;
   /** In a database, the ID of the last entry whose writes were applied. */
   lastWrites = "";
+  /** In a database, keeps the proof of a key whose outcome makes room for a newer one. */
+  keepReceipt: ((entry: KeyedOutcome, neighbours: readonly KeyedOutcome[]) => void) | undefined;
   /** The highest `nowMs` so far, unless it has turned out to be wrong. */
   #latestMs = 0;
   /** How far `nowMs` has advanced behind `#latestMs` without a jump. */
@@ -81,11 +86,10 @@ export class Ledger {
     this.#changed?.add(RecordKind.session + name),
   );
   readonly #keys = new IdempotencyKeys(
-    (key) => this.#changed?.add(RecordKind.idempotencyKey + keyBytes(key)),
-    (entry) => {
-      // A database has receipts instead. In format 7, it has moved in, and does as it did before.
-      if (this.isDatabase && hasFeature(this.format, "checkedIds")) return;
-      if (hasFeature(this.format, "displacedKeys")) this.#displaced.add(entry, this.#keyClockMs);
+    (entry) => this.#changed?.add(recordKeyOf(entry)),
+    (entry, neighbours) => {
+      if (this.isDatabase && hasFeature(this.format, "lateReceipts")) this.keepReceipt?.(entry, neighbours);
+      else if (hasFeature(this.format, "displacedKeys")) this.#displaced.add(entry, this.#keyClockMs);
     },
   );
   readonly #displaced = new DisplacedKeys((name) => this.#changed?.add(RecordKind.displacedKeys + name));
@@ -237,8 +241,10 @@ export class Ledger {
     if (outcome === Outcome.stale) return outcome;
     this.#ageKeys();
     // After a failure, the caller can retry with the same key once the handler is fixed.
-    if (!outcome.startsWith(Outcome.failed))
-      this.#keys.add({ key, index, timeMs: this.#keyClockMs, fingerprint: fingerprints.join(), outcome });
+    if (outcome.startsWith(Outcome.failed)) return outcome;
+    const isInLogOrder = hasFeature(this.format, "orderedOutcomes");
+    const fingerprint = fingerprints.join();
+    this.#keys.add({ key, index, timeMs: this.#keyClockMs, fingerprint, outcome, isInLogOrder });
     return outcome;
   }
 
@@ -253,7 +259,7 @@ export class Ledger {
     const buckets = [...this.#displaced.buckets()];
     return (function* (): Generator<StateRecord> {
       yield* encoded;
-      for (const entry of keyed) yield [RecordKind.idempotencyKey + keyBytes(entry.key), encodeKeyed(entry)];
+      for (const entry of keyed) yield [recordKeyOf(entry), encodeKeyed(entry)];
       for (const [name, text] of buckets) yield [RecordKind.displacedKeys + name, text];
     })();
   }
@@ -286,7 +292,7 @@ export class Ledger {
       if (key[0] === RecordKind.header) header = decodeValue(text) as Header;
       else if (key[0] === RecordKind.session) sessions.push([key.slice(1), decodeSession(text)]);
       else if (key[0] === RecordKind.displacedKeys) buckets.set(key.slice(1), text);
-      else keyed.push(decodeKeyed(keyText(key.slice(1)), text));
+      else keyed.push(decodeKeyed(key, text));
       yield;
     }
     const loadKeys = yield* this.#keys.prepareLoad(keyed);
@@ -312,9 +318,10 @@ export class Ledger {
       const session = this.#sessions.get(key.slice(1));
       return session && encodeSession(session);
     }
-    if (key[0] === RecordKind.idempotencyKey) {
-      const entry = this.#keys.get(keyText(key.slice(1)));
-      return entry && encodeKeyed(entry);
+    if (key[0] === RecordKind.idempotencyKey || key[0] === RecordKind.orderedOutcome) {
+      const entry = this.#keys.get(idempotencyKeyIn(key));
+      // A key that has been used again has another record.
+      return entry !== undefined && recordKeyOf(entry) === key ? encodeKeyed(entry) : undefined;
     }
     if (key[0] === RecordKind.displacedKeys) return this.#displaced.bucket(key.slice(1));
     return this.#encodeHeader(this.version, this.migratedTo, this.database);
@@ -346,12 +353,15 @@ export class Ledger {
 }
 
 /** Record keys have one character for each byte. */
-function keyBytes(key: string): string {
-  return Buffer.byteLength(key) === key.length ? key : Buffer.from(key).toString("latin1");
+function recordKeyOf({ key, index, isInLogOrder }: KeyedOutcome): string {
+  const bytes = Buffer.byteLength(key) === key.length ? key : Buffer.from(key).toString("latin1");
+  if (!isInLogOrder) return RecordKind.idempotencyKey + bytes;
+  return RecordKind.orderedOutcome + index.toString(36).padStart(INDEX_DIGITS, "0") + bytes;
 }
 
-function keyText(bytes: string): string {
-  return Buffer.from(bytes, "latin1").toString();
+function idempotencyKeyIn(recordKey: string): string {
+  const start = recordKey[0] === RecordKind.orderedOutcome ? 1 + INDEX_DIGITS : 1;
+  return Buffer.from(recordKey.slice(start), "latin1").toString();
 }
 
 /** A snapshot can have 100,000 of these, so they are joined with spaces instead of being encoded as values. */
@@ -359,10 +369,12 @@ function encodeKeyed({ index, timeMs, fingerprint, outcome }: KeyedOutcome): str
   return `${index} ${timeMs} ${fingerprint} ${outcome}`;
 }
 
-function decodeKeyed(key: string, text: string): KeyedOutcome {
+function decodeKeyed(recordKey: string, text: string): KeyedOutcome {
   const [index = "", timeMs = "", fingerprint = ""] = text.split(" ", 3);
   const outcome = text.slice(`${index} ${timeMs} ${fingerprint} `.length);
-  return { key, index: BigInt(index), timeMs: Number(timeMs), fingerprint, outcome };
+  const key = idempotencyKeyIn(recordKey);
+  const isInLogOrder = recordKey[0] === RecordKind.orderedOutcome;
+  return { key, index: BigInt(index), timeMs: Number(timeMs), fingerprint, outcome, isInLogOrder };
 }
 
 /** A list of strings: the three numbers of the session, then the sequence number and the outcome of each result. */

@@ -16,12 +16,14 @@ import {
 import { DisplacedKeys } from "../../../src/database/ledger/displaced-keys.js";
 import { ensureIdempotencyKey } from "../../../src/protocol/retry-safety.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
+import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import { testCluster } from "../../../src/testing.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { copyState, standalone } from "../support.js";
 
 const MINUTE_MS = 60_000;
 const DAY_MS = 24 * 60 * MINUTE_MS;
+const OLDER_MEMBER = { format: formatWith("database") };
 const RESULT_GONE = { code: "invalidArgument", outcome: "unknown", mayBeApplied: false };
 
 const amount = z.number().int();
@@ -74,6 +76,7 @@ async function displaceResults({ report }: Commands): Promise<void> {
 
 async function open(machine: Machine, options?: Parameters<typeof standalone>[1]) {
   const node = await standalone(machine, options);
+  if (machine === database) node.world.format = options?.format ?? formatWith("lateReceipts");
   const commands: Commands = Object(node.commands);
   /** Only the first five minutes of a pause count. */
   const pass = async (durationMs: number): Promise<void> => {
@@ -83,6 +86,14 @@ async function open(machine: Machine, options?: Parameters<typeof standalone>[1]
     }
   };
   return { ...node, commands, pass };
+}
+
+async function recordsOf(stateMachine: StateMachine): Promise<unknown[]> {
+  const contents = await stateMachine.contents?.();
+  assert(contents !== undefined);
+  const records = [...(await contents.records)];
+  contents.release?.();
+  return records;
 }
 
 function callKey(): string {
@@ -186,7 +197,7 @@ describe("a machine that replicates commands", () => {
 
 describe("the receipts of a database", () => {
   test("last ten minutes for a key that a transport has generated", async () => {
-    const { commands, pass } = await open(database);
+    const { commands, pass } = await open(database, OLDER_MEMBER);
     const options = { idempotencyKey: callKey() };
     await commands.charge(100, options);
     await displaceResults(commands);
@@ -196,8 +207,52 @@ describe("the receipts of a database", () => {
     expect(await commands.charge(100, options)).toBe(200);
   });
 
-  test("level off under a lasting load, without any sweep", async () => {
-    const { commands, world, stateMachine } = await open(database);
+  test("are equal after a replay and after a snapshot, and include those of the earlier format", async () => {
+    const { commands, connect, entries, pass, replayInto, stateMachine, world } = await open(
+      database,
+      OLDER_MEMBER,
+    );
+    const keys: string[] = [];
+    const charge = async (newKey: () => string, through: Commands = commands): Promise<void> => {
+      for (const _ of Array(300)) {
+        keys.push(newKey());
+        await through.charge(1, { idempotencyKey: keys.at(-1) });
+      }
+    };
+    const orderKey = (): string => `order-${keys.length}`;
+    const count = (): number | undefined => stateMachine.database?.receipts?.count(Infinity);
+    await charge(callKey);
+    await pass(9 * MINUTE_MS);
+    await charge(orderKey);
+    world.format = formatWith("lateReceipts");
+    await charge(orderKey, Object(connect().commands));
+    expect(count()).toBe(600);
+
+    await pass(5 * MINUTE_MS);
+    for (const key of ["a", "b"]) await commands.report(12_000_000, { idempotencyKey: key });
+    await charge(orderKey);
+    await commands.report(12_000_000, { idempotencyKey: "c" });
+    // The expired ones are gone, and some keys have got their receipts early, with a neighbour.
+    expect(stateMachine.database?.receipts?.hasExpired).toBe(false);
+    expect(count()).toBeGreaterThan(601);
+
+    const restored = await open(database);
+    await copyState(stateMachine, restored.stateMachine);
+    const copied = entries.length;
+    await displaceResults(commands);
+    await replayInto(restored.stateMachine, copied);
+    const replayed = await openMachine(database, { logger: SILENT });
+    await replayInto(replayed);
+    const [own, ...copies] = await Promise.all(
+      [stateMachine, restored.stateMachine, replayed].map(recordsOf),
+    );
+    expect(copies).toEqual([own, own]);
+    for (const idempotencyKey of keys.slice(300))
+      await expect(restored.commands.charge(1, { idempotencyKey })).rejects.toMatchObject(RESULT_GONE);
+  });
+
+  test("level off under a lasting load beside an older member, without any sweep", async () => {
+    const { commands, world, stateMachine } = await open(database, OLDER_MEMBER);
     const perMinute = 20;
     for (let minute = 0; minute < 60; minute += 1) {
       world.timeMs += MINUTE_MS;
@@ -212,12 +267,13 @@ describe("the receipts of a database", () => {
     await Promise.all(
       Array.from({ length: 2_500 }, () => first.commands.charge(1, { idempotencyKey: callKey() })),
     );
+    for (const _ of Array(34)) await first.commands.report(1_000_000, { idempotencyKey: callKey() });
     cluster.crash(first.id);
     const leader = await cluster.leader();
     const counts = () => cluster.nodes.map(({ machine }) => machine.database?.receipts?.count(Infinity));
     const wait = (minutes: number): Promise<void> => cluster.tick(minutes * 600);
     await wait(9);
-    expect(counts()).toEqual([2_500, 2_500]);
+    expect(counts().map((count = 0) => count > 2_500)).toEqual([true, true]);
     const after = leader.machine.appliedIndex;
     await wait(8);
     expect(counts()).toEqual([0, 0]);

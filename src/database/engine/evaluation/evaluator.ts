@@ -201,10 +201,8 @@ export class Evaluator {
     const finish = (input: Payload, outcome: string): Finished => {
       if (outcome[0] !== Outcome.applied) transaction.rollBack();
       // After a failure, the caller can retry with the same key once the handler is fixed.
-      if (idempotencyKey !== "" && outcome[0] !== Outcome.failed) {
-        this.receipts.add(transaction, idempotencyKey, nowMs);
-        this.database.onReceipt?.();
-      }
+      const usesKey = idempotencyKey !== "" && outcome[0] !== Outcome.failed;
+      if (usesKey && this.receipts.addTo(transaction, idempotencyKey, nowMs)) this.database.onReceipt?.();
       const command = encodeCommand(
         { ...request.id, fingerprint, parsedBy },
         nowMs,
