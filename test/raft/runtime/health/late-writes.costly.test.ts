@@ -1,5 +1,6 @@
 // A leader whose `apply` is slow transfers its leadership only if writes fail because of that. Uses real nodes on in-memory ports.
 
+import assert from "node:assert";
 import { expect, test } from "vitest";
 import type { CallOptions } from "../../../../src/raft/runtime/calls/calls.js";
 import { type Station, TICK_MS } from "../../../support/node-harness.js";
@@ -85,11 +86,28 @@ test("a leader stays if every node is as slow", async () => {
   expect(elections()).toBe(0);
 });
 
-test("leadership comes to rest if every leader is too slow", async () => {
-  const { writeFor, elections } = await start(({ node }) => (node.isLeader ? 3_000 : 0));
-  await writeFor(4 * MINUTE_MS);
-  const moves = elections();
-  expect(moves).toBeLessThanOrEqual(3);
-  await writeFor(11 * MINUTE_MS);
-  expect(elections()).toBe(moves);
+test.each<[string, number, number, (nth: number) => CallOptions]>([
+  ["every leader is too slow", 3_000, 13, () => ({})],
+  ["no leader can meet a caller's deadline", 700, 3, (nth) => (nth % 6 === 0 ? { deadlineMs: 50 } : {})],
+])("leadership moves only once if %s", async (_, applyMs, minutes, options) => {
+  const { writeFor, elections } = await start(({ node }) => (node.isLeader ? applyMs : 0));
+  await writeFor(minutes * MINUTE_MS, options);
+  expect(elections()).toBe(1);
+});
+
+test("a successor hands over if it becomes slow later, and again if it gets the leadership back", async () => {
+  let slow: Station | undefined;
+  const { group, leader, writeFor } = await start((station) => (station === slow ? 3_000 : 0));
+  const successor = group.stations.find((station) => station !== leader);
+  assert(successor !== undefined);
+  for (const _ of Array(2)) {
+    const transfer = group.leader()?.node.transferLeadership(successor.node.id);
+    await group.clock.advance(slow === undefined ? MINUTE_MS : 1_000);
+    await transfer;
+    expect(successor.node.isLeader).toBe(true);
+    slow = successor;
+    await writeFor(1.5 * MINUTE_MS);
+    expect(successor.node.isLeader).toBe(false);
+    await group.clock.advance(10_000);
+  }
 });
