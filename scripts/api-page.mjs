@@ -1,5 +1,5 @@
-// Generates the sections of docs/reference/api.md from the built declarations: one for each name that the manual links to, and for the options
-// of those functions. The site has TypeDoc's pages instead, but those are neither in the repository nor in the package.
+// Generates the sections of docs/reference/api.md from the built declarations: one for each name that the manual links to or a guide shows,
+// and for the options and results of those functions. The site has TypeDoc's pages instead, but those are neither in the repository nor in the package.
 
 import { join, posix } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -9,12 +9,24 @@ export const API_PAGE = "docs/reference/api.md";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const NAME_LINK = /\[`([^`]+)`\]\(([^):#\s]*)(?:#([^)]*))?\)/g;
+/** The types of a function's options, and that of its result. */
+const OPTIONS_OR_RESULT = /\b[A-Z]\w+Options\b|(?<=\): (Promise<)?)[A-Z]\w+/g;
 /** Shared members with fewer words than this are repeated, because a link would save the reader nothing. */
 const MIN_SHARED_WORDS = 65;
 const KINDS = { class: "Class", interface: "Interface", type: "Type", function: "Function", enum: "Enum" };
 
-/** A user implements these, and so needs every type that their members name. */
-const PORTS = [
+/** The pages that show how to use the package. */
+const GUIDE = /^(README\.md|docs\/(library|database|store|operate)\/)/;
+/** A newcomer must be able to use the library with these pages and the reference alone. */
+const FIRST_GUIDES = ["state-machine", "services", "testing"].map((name) => `docs/library/${name}.md`);
+/** Options of TypeScript and Connect that those guides mention. */
+const FOREIGN_NAMES = ["allowImportingTsExtensions", "compressMinBytes", "requestGate"];
+const SNIPPET = /^```\w*\n.*?^```/gms;
+
+/** A user implements or calls most members of these, and so needs every type that they name. */
+const SHOWN_WITH_TYPES = [
+  "EmbedOptions",
+  "RaftGroup",
   "StateMachine",
   "StateMachineSnapshot",
   "StateContents",
@@ -27,13 +39,39 @@ const EVERYDAY_MEMBERS =
   `start initialize leaderKnown propose readIndex id isLeader leaderId leaderAddress membership addLearner promote
   removeNode transferLeadership status on fatal stop`.split(/\s+/);
 
-/** Returns the exported names that a page of the library shows as code. */
-export function libraryNames(path, text) {
-  if (!path.startsWith("docs/library/")) return [];
+/** Returns the exported names that a guide shows as code. */
+export function guideNames(path, text) {
+  if (!GUIDE.test(path)) return [];
   const code = [...text.matchAll(/```(?:js|ts)\n.*?```|`[^`\n]+`/gs)].join("\n");
   const exported = exportedNames();
   // A name without a capital letter, such as `table`, may be any word.
   return (code.match(/\b\w*[A-Z]\w*\b/g) ?? []).filter((name) => exported.has(name));
+}
+
+/**
+ * The compiler checks the names in snippets, but not those in the text around them.
+ * @param {ReadonlyMap<string, string>} pages the text of each page, by its path
+ * @returns {string[]} a sentence for each name in the text of the first guides that neither the reference nor one of their snippets has
+ */
+export function unexplainedNames(pages) {
+  const snippets = FIRST_GUIDES.flatMap((path) => pages.get(path).match(SNIPPET));
+  const explaining = [
+    pages.get(API_PAGE),
+    pages.get("docs/reference/errors.md"),
+    ...snippets,
+    ...FOREIGN_NAMES,
+  ];
+  const known = new Set(explaining.join("\n").match(/\w+/g));
+  return FIRST_GUIDES.flatMap((path) => {
+    const spans = pages
+      .get(path)
+      .replace(SNIPPET, "")
+      .match(/`[^`\n]+`/g);
+    const names = new Set(spans.join(" ").match(/\b[a-z]+[A-Z]\w*/g));
+    return [...names.difference(known)].map(
+      (name) => `${path} uses \`${name}\`, which ${API_PAGE} lacks: link it, or the type that has it`,
+    );
+  });
 }
 
 /** Returns the links of a page that lead from a name to the API page. */
@@ -63,9 +101,9 @@ export async function apiSections(names) {
     const section = sectionOf(name, specifier, symbol, checker);
     sections.set(name, section);
     if (section.heading.startsWith(KINDS.function))
-      for (const [options] of symbol.declarations[0].getText().matchAll(/\b[A-Z]\w+Options\b/g))
-        wanted.add(options);
-    if (PORTS.includes(name))
+      for (const declaration of symbol.declarations)
+        for (const [type] of declaration.getText().matchAll(OPTIONS_OR_RESULT)) wanted.add(type);
+    if (SHOWN_WITH_TYPES.includes(name))
       for (const { signature } of section.members)
         for (const [type] of signature.matchAll(/\b[A-Z]\w+/g)) wanted.add(type);
   }

@@ -4,7 +4,7 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, extname, join, posix, relative } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { API_PAGE, apiSections, libraryNames, nameLinks } from "./api-page.mjs";
+import { API_PAGE, apiSections, guideNames, nameLinks, unexplainedNames } from "./api-page.mjs";
 import { commandReference } from "./command-reference.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { exportedNames } from "./exports.mjs";
@@ -136,7 +136,7 @@ async function regenerate(pages) {
   const linked = [...pages].flatMap(([path, text]) => nameLinks(path, text).map(({ name }) => name));
   const sections = await apiSections([
     ...linked,
-    ...[...pages].flatMap(([path, text]) => libraryNames(path, text)),
+    ...[...pages].flatMap(([path, text]) => guideNames(path, text)),
   ]);
   update("link on a name", (text, path) => withNameAnchors(path, text, sections));
   const names = () => [...sections.values()].map(({ text }) => text).join("\n\n");
@@ -164,7 +164,7 @@ export async function checkDocs({ write = false } = {}) {
     // The changelog may mention scripts and files that no longer exist.
     if (path !== "CHANGELOG.md") problems.push(...missingScripts(path, text), ...missingFiles(path, text));
   }
-  problems.push(...brokenReferences(), ...snippetErrors(pages));
+  problems.push(...unexplainedNames(pages), ...brokenReferences(), ...snippetErrors(pages));
   const guides = [...pages].filter(([path]) => path.startsWith("docs/") && path !== API_PAGE);
   for (const name of await namesToExplain())
     if (!guides.some(([, text]) => text.includes(`\`${name}\``)))

@@ -1,9 +1,9 @@
 // Type-checks the TypeScript and JavaScript snippets of the manual against the built package, in one run of the compiler.
 // CONTRIBUTING.md describes the comment that marks a fragment.
 
-import { spawnSync } from "node:child_process";
+import { execSync, spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { basename, delimiter, dirname, join, posix } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseSync, Visitor } from "oxc-parser";
 import { API_PAGE } from "./api-page.mjs";
@@ -11,7 +11,11 @@ import { exportedNames } from "./exports.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const SNIPPET =
-  /(?:<!-- (?<mark>fragment)\b:?(?<given>(?:(?!-->).)*)-->\s*|\/(?<example>[\w.-]+\.ts): npm run fix -->\n|\sas\s+`(?<file>[\w.-]+\.m[jt]s)`[^\n]*\n\n)?^ *```(?<language>ts|typescript|js|javascript)\b[^\n]*\n(?<code>.*?)^ *```/dgms;
+  /(?:<!-- (?<mark>fragment)\b:?(?<given>(?:(?!-->).)*)-->\s*|\/(?<example>[\w.-]+\.ts): npm run fix -->\n|\sas\s+`(?<file>[\w.-]+\.m?[jt]s)`[^\n]*\n\n)?^ *```(?<language>ts|typescript|js|javascript)\b[^\n]*\n(?<code>.*?)^ *```/dgms;
+
+/** The input of `buf generate`, if a page tells its reader to save it. */
+const PROTOBUF_FILE = /\sas\s+`(?<file>[\w./-]+\.proto|buf\.gen\.yaml)`[^\n]*\n\n```\w+\n(?<code>.*?)^```/gms;
+const LINKED_FILE = /\[`(?<file>[\w./-]+\.m?[jt]s)`\]\((?<page>[\w./-]+\.md)/g;
 
 const COMPILER_OPTIONS = {
   target: "es2023",
@@ -41,14 +45,27 @@ export function snippetErrors(pages) {
     for (const [path, text] of pages) {
       // Its code is declarations, and the examples of doc comments.
       if (path === API_PAGE) continue;
-      mkdirSync(join(scratch, path), { recursive: true });
-      for (const [name, code] of modulesOf(text, new Map(fromPackage)))
-        writeFileSync(join(scratch, path, name), code);
+      for (const [name, code] of modulesOf(text, new Map(fromPackage))) save(join(scratch, path, name), code);
+      generateMessages(text, join(scratch, path));
     }
     return compile(scratch);
   } finally {
     rmSync(scratch, { recursive: true, force: true });
   }
+}
+
+function save(path, text) {
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(path, text);
+}
+
+/** Runs `buf generate` on the page's files, so that its snippets can import the result. */
+function generateMessages(text, folder) {
+  const files = [...text.matchAll(PROTOBUF_FILE)].map(({ groups }) => groups);
+  if (files.length === 0) return;
+  for (const { file, code } of files) save(join(folder, file), code);
+  const PATH = [join(root, "node_modules/.bin"), process.env.PATH].join(delimiter);
+  execSync("buf generate", { cwd: folder, env: { ...process.env, PATH } });
 }
 
 /**
@@ -71,9 +88,12 @@ function modulesOf(text, scope) {
     if (isFragment) add(`${index}-given.ts`, indices.groups.given, true);
     add(groups.file ?? groups.example ?? `${index}.${groups.language[0]}s`, indices.groups.code, isFragment);
   }
-  // A page can continue with a file of another page in its folder.
-  for (const [, file, page] of text.matchAll(/\[`([\w.-]+\.mjs)`\]\(([\w./-]+\.md)/g))
-    modules.set(file, `export * from "../${page}/${file}";`);
+  // A page can continue with a file of another page, or with a copy of that file in a subfolder.
+  for (const { groups } of text.matchAll(LINKED_FILE)) {
+    const original = posix.join("..", groups.page, basename(groups.file));
+    const up = "../".repeat(groups.file.split("/").length - 1);
+    modules.set(groups.file, `export * from "${up}${original}";`);
+  }
   // A page can tell its reader to copy a file.
   for (const [, from, to] of text.matchAll(/`cp (\S+) (\S+)`/g)) {
     if (modules.has(from)) modules.set(to, modules.get(from));

@@ -297,34 +297,35 @@ function linkExamplePackages(target: NpmProject): void {
 
 /** Compiles and runs the snippets of the README, and of the guides to the core and the store. */
 async function runExamples(target: NpmProject): Promise<void> {
-  const [store = "", embedded = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  const [storePort, ...ports] = await freePorts(4);
+  const store = `127.0.0.1:${storePort}`;
   const start = words`start --id 1 --cluster-id readme --data store --listen ${store} --members 1=${store}`;
   const main = join(target.folder, "node_modules/raft-node/dist/cli/main.js");
   const node = new TestProcess(process.execPath, [main, ...start], { cwd: target.folder });
   onTestFinished(() => node.kill());
   await node.says(/listen/);
-  const pages = ["README.md", "docs/library/core.md", "docs/store/getting-started.md"]
+  const pages = ["README.md", "docs/library/ready-loop.md", "docs/store/getting-started.md"]
     .map((page) => readText(page))
     .join("\n")
     .replaceAll("127.0.0.1:7001", store)
-    .replaceAll("127.0.0.1:7101", embedded);
+    .replaceAll(/(?<=127\.0\.0\.1:)710([1-3])/g, (_, node) => `${ports[node - 1]}`);
   const blocks = [...pages.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
   // Blocks without imports continue one of these programs.
-  const [server = "", ticking = "", client = "", ...programs] = blocks.filter((code) =>
-    /^import /m.test(code),
-  );
+  const [server = "", client = "", ...programs] = blocks.filter((code) => /^import /m.test(code));
   expect(programs.length).toBeGreaterThan(0);
-  programs.push(ticking, 'export { ManualClock } from "raft-node/testing";\n');
+  programs.push('export { ManualClock } from "raft-node/testing";\n');
   const names = programs.map((_, at) => `program-${at}`);
   for (const [at, name] of names.entries()) target.write(`${name}.ts`, programs[at] ?? "");
   target.write("server.mts", server);
   target.write("client.mts", client);
   expect(compile(target, "server.mts", "client.mts", ...names.map((name) => `${name}.ts`))).toBe("");
 
-  const ownMachine = new TestProcess(process.execPath, ["server.mjs"], { cwd: target.folder });
-  onTestFinished(() => ownMachine.kill());
-  await ownMachine.says(/broker-1/);
-  expect(target.node("client.mjs")).toBe("broker-1,broker-2\n");
+  const servers = ports.map(
+    (port) => new TestProcess(process.execPath, ["server.mjs", `${port}`], { cwd: target.folder }),
+  );
+  for (const server of servers) onTestFinished(() => server.kill());
+  await Promise.any(servers.map((server) => server.says(/broker-\d+/)));
+  expect(target.node("client.mjs")).toMatch(/^(broker-\d+,)+broker-new\b/);
   for (const name of names) target.node(`${name}.js`);
 }
 

@@ -2,7 +2,7 @@
 
 import { once } from "node:events";
 import { chmodSync, mkdirSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { onTestFinished } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { readText } from "../support/source-files.js";
@@ -36,9 +36,11 @@ export function commandsOf(page: string, title?: string): string {
 /** Saves the files that a guide shows. */
 export function saveFiles(page: string, folder: string, edit = (code: string): string => code): void {
   for (const [, name = "", code = ""] of readText(page).matchAll(
-    /\sas\s+`([\w.-]+\.mjs)`[^\n]*\n\n```js\n(.*?)```/gs,
-  ))
+    /\sas\s+`([\w./-]+\.(?:mjs|ts|proto|yaml))`[^\n]*\n\n```\w+\n(.*?)```/gs,
+  )) {
+    mkdirSync(dirname(join(folder, name)), { recursive: true });
     writeFileSync(join(folder, name), edit(code));
+  }
 }
 
 /** Returns the leading digits shared by ten consecutive free ports. */

@@ -1,9 +1,9 @@
 // Runs the tests and programs that the docs and the placement center example show, against the built package.
 // The tests use Node's own runner.
 
-import { execFileSync, spawnSync } from "node:child_process";
+import { execFileSync, execSync, spawnSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { delimiter, join } from "node:path";
 import { transformSync } from "esbuild";
 import { describe, expect, test } from "vitest";
 import { newNormalEntry } from "../../src/raft/core/messages.js";
@@ -12,7 +12,7 @@ import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { exampleProject } from "../support/user-project.js";
-import { saveFiles } from "./script.js";
+import { binFolder, commandsOf, freeDecade, runScript, saveFiles } from "./script.js";
 
 function newProject(): string {
   const folder = temporaryFolder();
@@ -60,15 +60,47 @@ test("the tests in docs/database/testing.md pass, and catch the page's planted b
   );
 });
 
-test("the tests in docs/library/ticking.md pass", () => {
-  const folder = newProject();
-  saveFiles("docs/library/ticking.md", folder);
-  expect(runTests(folder)).toMatch(/# pass 3\n# fail 0\n/);
+describe("the library's three guides", () => {
+  function followGuides(edit?: (code: string) => string): string {
+    const folder = newProject();
+    writeFileSync(join(folder, "package.json"), JSON.stringify({ type: "module" }));
+    for (const page of ["state-machine", "services", "testing"])
+      saveFiles(`docs/library/${page}.md`, folder, edit);
+    const PATH = [join(PROJECT_ROOT, "node_modules/.bin"), process.env["PATH"]].join(delimiter);
+    execSync("buf generate", { cwd: folder, env: { ...process.env, PATH } });
+    return folder;
+  }
+
+  /** Applies the diff that the first guide shows. */
+  function nextRelease(rules: string): string {
+    const [, diff = ""] = /```diff\n(.*?)```/s.exec(readText("docs/library/state-machine.md")) ?? [];
+    const before = (hunk: string): string => hunk.replaceAll(/^\+.*\n|^[- ]/gm, "");
+    const after = (hunk: string): string => hunk.replaceAll(/^-.*\n|^[+ ]/gm, "");
+    return diff.split("@@\n").reduce((code, hunk) => code.replace(before(hunk), () => after(hunk)), rules);
+  }
+
+  test("build a program that passes their tests, also that of its upgrade", () => {
+    const folder = followGuides();
+    for (const file of ["rules.ts", "store.ts"]) cpSync(join(folder, file), join(folder, "deployed", file));
+    writeFileSync(join(folder, "rules.ts"), nextRelease(readFileSync(join(folder, "rules.ts"), "utf8")));
+    expect(runTests(folder)).toMatch(/# pass [1-9]\d+\n# fail 0\n# cancelled 0\n/);
+  });
+
+  test("run three nodes, whose client registers a broker and sees it in the stream", async () => {
+    // The client would otherwise wait ten seconds for an expiry, which the guide's tests cover.
+    const cwd = followGuides((code) => code.replace("=> !alive", "=> alive"));
+    const script = commandsOf("docs/library/services.md", "Call your service")
+      .replaceAll("npx --no-install ", "")
+      .replaceAll("127.0.0.1:710", `127.0.0.1:${await freeDecade()}`);
+    const { status, output } = await runScript(script, { cwd, path: binFolder(cwd), timeoutMs: 180_000 });
+    expect(status, output).toBe(0);
+    expect(output).toContain("broker 1 is alive\n");
+  });
 });
 
-test("the loop in docs/library/core.md leaves a joint membership", () => {
+test("the loop in docs/library/ready-loop.md leaves a joint membership", () => {
   const folder = newProject();
-  const [, program] = /```ts\n(.*?)```/s.exec(readText("docs/library/core.md")) ?? [];
+  const [, program] = /```ts\n(.*?)```/s.exec(readText("docs/library/ready-loop.md")) ?? [];
   const jointChange = `
     const [{ raft }] = nodes;
     raft.proposeConfChange(new Uint8Array(), { changes: [{ type: 2, nodeId: 4n }, { type: 2, nodeId: 5n }] });

@@ -1,5 +1,5 @@
 // A member of another Raft implementation: a RawNode with an in-memory log behind a plain gRPC server, which serves and sends
-// only SendRaftMessage. It uses only this project's core and messages. See docs/library/foreign-members.md.
+// only SendRaftMessage. It uses only this project's core and messages. See docs/library/raft-rs.md#foreign-members.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Client, credentials, Metadata, Server, ServerCredentials } from "@grpc/grpc-js";

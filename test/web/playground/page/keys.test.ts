@@ -1,4 +1,4 @@
-// Keyboard shortcuts work as docs/library/playground.md describes, unless the focused element uses the key itself.
+// Keyboard shortcuts work as docs/library/testing.md#the-playground describes, unless the focused element uses the key itself.
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Playground } from "../../../../src/web/playground/page/controller.js";
