@@ -22,7 +22,7 @@ export interface GroupRole {
   readonly definesCluster: boolean;
   /**
    * There may be thousands like it, so it sleeps when it is idle, takes turns for work that all need at once, spreads its leaders,
-   * and logs little. Older members do not support the sleep of group 0, and one group that is awake costs little.
+   * and logs little. One group that is awake costs little.
    */
   readonly isOneOfMany: boolean;
 }

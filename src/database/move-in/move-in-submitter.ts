@@ -49,7 +49,7 @@ export class MoveInSubmitter extends CommandSubmitter {
       try {
         if (this.#mayBeginAsDatabase) await propose(encodeBeginning());
       } catch (error) {
-        // A leader with an earlier version of raft-node refuses the entry until every member responds.
+        // The leader refuses the entry if it still runs `previous`, or has appended a command for it.
         const isRefused = error instanceof RaftNodeError && error.code === "proposalDropped";
         if (!isRefused || beginning === "database") throw error;
       }

@@ -127,15 +127,6 @@ export function readAsleep({ context }: Message): number | undefined {
   return new DataView(context.buffer, context.byteOffset, context.length).getUint32(1);
 }
 
-// `index` of a heartbeat response that offers or confirms sleep.
-
-const WORKS_ASLEEP = 1n;
-
-/** Tells the leader that entries and reads do not wake this node. A leader of 0.13.0 would otherwise wake for each. */
-export function markWorksAsleep(response: Message): void {
-  response.index = WORKS_ASLEEP;
-}
-
 export type ComparisonSignalFields = MessageInitShape<typeof ComparisonSignalSchema>;
 
 /** To other implementations, this is a heartbeat response of a term that never has a leader. */

@@ -30,7 +30,7 @@ export function silentIn(survey: HostSurvey): SilentNodes {
   ]);
   for (const { id } of processes) unasked.delete(id);
   const ids = [...silent.map(({ id }) => id), ...unasked];
-  // A node that has published nothing, such as one of 0.13.0, is taken to have groups like the visible ones.
+  // A node that has published nothing yet is taken to have groups like the visible ones.
   const visible = new Set(running.map(({ voters }) => voters.length));
   const fewestVisible = visible.size === 0 ? 1 : Math.min(...visible);
   return {

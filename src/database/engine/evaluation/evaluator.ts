@@ -33,7 +33,7 @@ import type { Batch } from "../requests/operator-command.js";
 import { type ParsedRequest, parsePlain, parseRequest } from "../requests/request-input.js";
 import { Transaction } from "../transaction.js";
 import { roomForBatches } from "../upkeep/batch.js";
-import { isUpkeep, loggedName, type UpkeepCommand } from "../upkeep/commands.js";
+import { isUpkeep, type UpkeepCommand } from "../upkeep/commands.js";
 import { outcomeOf } from "./handler-rules.js";
 import type { Job } from "./job.js";
 import { leaseEnd } from "./lease-end.js";
@@ -207,7 +207,7 @@ export class Evaluator {
         { ...request.id, fingerprint, parsedBy },
         nowMs,
         idempotencyKey,
-        loggedName(name),
+        name,
         input,
       );
       const { changes } = transaction;

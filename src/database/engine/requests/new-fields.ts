@@ -27,7 +27,7 @@ export function withUndeclared(text: string, undeclared: FieldPaths): string {
   return JSON.stringify(root[0]);
 }
 
-/** A request without the list comes from this node, or from one of 0.13.0. @throws RaftNodeError `proposalDropped` */
+/** A request without the list comes from this node. @throws RaftNodeError `proposalDropped` */
 export function requireKnownFields(text: string, find: FindUndeclared): void {
   if (!text.includes(`"${FIELD}":`) || (find(NO_FIELDS)?.size ?? 0) === 0) return;
   const object = firstObjectIn([parseJson(text)])?.object;

@@ -16,19 +16,14 @@ export type UpkeepCommand =
   /** Records the TTLs on which holders may rely, unless a later leader gets the command. */
   | { readonly name: "(ttls)"; readonly input: { readonly ttls: LeaseTtls; readonly term: Term } };
 
-/** Maps each command to its name in the log. Version 0.13.0 would show a name that it does not know in its change feed. */
-const LOGGED_NAMES: Readonly<Record<UpkeepCommand["name"], string>> = {
-  "(declare)": "(declare)",
-  "(index)": "(index)",
-  "(backfill)": "(backfill)",
-  "(receipts)": "(index)",
-  "(ttls)": "(index)",
-};
+const NAMES: readonly UpkeepCommand["name"][] = [
+  "(declare)",
+  "(index)",
+  "(backfill)",
+  "(receipts)",
+  "(ttls)",
+];
 
 export function isUpkeep(name: string): name is UpkeepCommand["name"] {
-  return Object.hasOwn(LOGGED_NAMES, name);
-}
-
-export function loggedName(name: string): string {
-  return isUpkeep(name) ? LOGGED_NAMES[name] : name;
+  return NAMES.some((each) => each === name);
 }

@@ -32,8 +32,8 @@ export async function enableIndexOptions(parts: FormatParts): Promise<void> {
       await attempt(parts);
     } catch (error) {
       port.logger.debug({ error }, `format ${FORMAT} of typed machines is not enabled yet`);
-      // Commands that delete rows must reach a leader whose disk is full, and an older leader refuses the entry for good.
-      if (error instanceof RaftNodeError && ["noSpace", "invalidArgument"].includes(error.code)) release();
+      // Commands that delete rows must reach a leader whose disk is full.
+      if (error instanceof RaftNodeError && error.code === "noSpace") release();
       await delay(port.clock, database.hold === undefined ? RETRY_MS : FIRST_RETRY_MS, stopped);
     }
   }

@@ -283,7 +283,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     if (index <= this.#mark.index) return remedy("appliedEntry");
     const { groupId } = this.parts;
     if (index !== this.#exceeded?.index) return remedy("poisonEntry", index, groupId);
-    if (this.cannotApply(index)) return remedy("exceededLimit", index, groupId);
+    if (this.cannotApply(index)) return remedy("exceededLimit");
     if (this.#exceeded.isOfEarlierFormat) return remedy("entryOfEarlierVersion");
     return remedy("possiblyAppliedEntry", index, groupId);
   }

@@ -52,7 +52,7 @@ export class ForwardedReads {
     return encodeToken(token);
   }
 
-  /** Returns how many reads this response confirms. One without a token is trusted: its request had none, or its leader runs 0.13.0. */
+  /** Returns how many reads this response confirms. One without a token is trusted, because its request had none. */
   confirm(context: Uint8Array, requestToken: Uint8Array): number {
     const key = keyOf(context);
     const token = decodeToken(requestToken);

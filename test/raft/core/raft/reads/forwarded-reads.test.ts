@@ -108,7 +108,7 @@ test("a context whose latest response is lost is refused for only an election ti
   expect(confirmedBy(cluster, responseToRead(cluster))).toEqual([2n, 2n]);
 });
 
-test("a leader that echoes only the context, as 0.13.0 does, confirms each read once", () => {
+test("a response without a token confirms one read", () => {
   const cluster = led();
   const withToken = responseToRead(cluster);
   const response = { ...withToken, entries: [newNormalEntry(0n, 0n, bytes("1"))] };
