@@ -1,5 +1,5 @@
-// What each command format enables. Every new command, field or limit needs a new format, because older versions would treat it
-// differently and their state would diverge. The leader enables a format once every member supports it.
+// What each command format enables. Every new command, field or limit needs a new format, because the last release would treat it
+// differently and its state would diverge. The leader enables a format once every member supports it.
 
 import { type CommandLimits, MAX_KEY_BYTES, MAX_LEASE_TTL_MS, MAX_LEASES } from "./kv-limits.js";
 

@@ -37,7 +37,7 @@ export interface MemoryStateOptions<State, Saved> {
   /** Selects what a snapshot stores from a copy of the state, for example to omit an index. Default: the whole state. */
   readonly snapshot?: (state: NoInfer<State>) => Saved;
   /**
-   * Rebuilds the state from a snapshot, which an older version of the program may have written. Default: the saved fields, with
+   * Rebuilds the state from a snapshot, which an older release of the program may have written. Default: the saved fields, with
    * initial values for the top-level fields that the snapshot lacks and no command has deleted. A field that is new in `initial`
    * also gets its initial value if the result of this function lacks it.
    */

@@ -1,5 +1,5 @@
-// The formats of the store's file. A file has the oldest format that its state allows, so that a node can return to its
-// earlier version until all members are upgraded.
+// The formats of the store's file. A file has the oldest format that its state allows, so that a node can return to the
+// last release until all members are upgraded.
 
 import type { KvStoreState } from "../../../gen/records/store_pb.js";
 import { REBUILD_REMEDY, StorageFault, type StorageFaultCode } from "../../../raft/storage/storage-fault.js";

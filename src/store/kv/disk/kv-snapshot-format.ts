@@ -240,9 +240,8 @@ export async function findSnapshotDamage(body: AsyncIterable<Uint8Array>): Promi
  * - Leases cannot be renewed, so that their holders notice too.
  * - Logins end, because a change that ended one may be lost, or its revision may be reused.
  *
- * Every member must start from the same state, even if it is restored by an earlier version of the command, which is possible
- * while members run that version. The first versions know no users and skip nothing. Those before command format 4 leave leases
- * unchanged.
+ * Every member must start from the same state, whichever version of the command restores it, so the backup's command format
+ * decides: format 1 has no users and skips nothing, and leases stay unchanged before format 4.
  *
  * @param restoredBefore how often the store was restored since the body was made, each time using up more revisions. The result
  *   is the same as if each restore had used a backup of the previous one.
