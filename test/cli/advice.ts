@@ -2,7 +2,7 @@
 
 import { expect } from "vitest";
 import type { Finding } from "../../src/admin/diagnosis/finding.js";
-import { type CommandTree, commandTree } from "../../src/cli/completion/command-tree.js";
+import { type CommandTree, commandTree } from "../../src/cli/completion/scripts.js";
 import { createProgram } from "../../src/cli/program.js";
 
 const PROGRAM = commandTree(createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {}));

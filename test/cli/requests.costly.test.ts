@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { allCommands, commandTree } from "../../src/cli/completion/command-tree.js";
+import { allCommands, commandTree } from "../../src/cli/completion/scripts.js";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { STOP_SIGNALS } from "../../src/cli/processes/stop-signals.js";
 import { createProgram } from "../../src/cli/program.js";

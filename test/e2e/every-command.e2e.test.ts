@@ -3,7 +3,7 @@
 
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
-import { allCommands, commandTree } from "../../src/cli/completion/command-tree.js";
+import { allCommands, commandTree } from "../../src/cli/completion/scripts.js";
 import { createProgram } from "../../src/cli/program.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";

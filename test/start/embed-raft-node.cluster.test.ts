@@ -10,7 +10,7 @@ import { describe, expect, test } from "vitest";
 import type { Command } from "../../src/raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { ListenError } from "../../src/rpc/listeners/listen.js";
-import { EventLoopDelay } from "../../src/server/monitoring/event-loop-delay.js";
+import { EventLoopDelay } from "../../src/server/process/process-monitors.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import type { EmbedOptions } from "../../src/start/embed-options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";

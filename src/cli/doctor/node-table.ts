@@ -1,12 +1,12 @@
 // Formats node metrics for `status`.
 
-import { tasksOfGroup } from "../../admin/diagnosis/database-tasks.js";
-import type { MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
+import { toJson } from "@bufbuild/protobuf";
+import { MORE_TASKS, obstacleOf, type TaskList, tasksOfGroup } from "../../admin/diagnosis/database-tasks.js";
+import { DatabaseReportSchema, type MetricsResponse } from "../../gen/raftnode/metrics_pb.js";
 import { versionLabel } from "../../protocol/machine-version.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { formatTable, toJsonLine } from "../output.js";
 import { roleName } from "../roles.js";
-import { databaseJson, databaseTable } from "./database-table.js";
 
 export type NodeResponse =
   | { readonly endpoint: string; readonly metrics: MetricsResponse }
@@ -105,4 +105,23 @@ export function nodeJson(response: NodeResponse): string {
     members: membership?.members.map(({ id, address, learner }) => ({ id, address, learner })) ?? [],
     peers: peers.map(({ $typeName: _type, $unknown: _rest, ...peer }) => peer),
   });
+}
+
+/** Returns the table after an empty line, or nothing if there are no tasks. */
+export function databaseTable({ tasks, hasMore, hasManyGroups }: TaskList): string[] {
+  if (tasks.length === 0) return [];
+  const rows = tasks.map((task) => [
+    `${task.kind} ${task.name}`,
+    task.state,
+    ...(hasManyGroups ? [`${task.groups}`] : []),
+    `${task.rows}`,
+    obstacleOf(task, hasManyGroups),
+  ]);
+  const heading = ["database", "state", ...(hasManyGroups ? ["groups"] : []), "rows visited", ""];
+  const table = formatTable(heading, rows, new Set(["groups", "rows visited"]));
+  return ["", ...table, ...(hasMore ? [MORE_TASKS] : [])];
+}
+
+export function databaseJson({ database }: MetricsResponse): unknown {
+  return database && toJson(DatabaseReportSchema, database, { alwaysEmitImplicit: true });
 }

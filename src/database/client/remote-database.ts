@@ -1,8 +1,15 @@
 // The typed API of a database for a program that is no member. The client has only the definition's type, so a `Proxy` accepts any name.
 
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import { Code, ConnectError } from "@connectrpc/connect";
 import type { ClusterTransport, ClusterTransportOptions } from "../../client/cluster/options.js";
-import { withIsRejection } from "../../protocol/command-rejected.js";
+import { endsFeed } from "../../client/failure-table.js";
+import { emitWarning } from "../../client/warn-once.js";
+import { type DatabaseLeaseSchema, DatabaseService } from "../../gen/raftnode/database_pb.js";
+import { CommandRejected, type RejectionParts, withIsRejection } from "../../protocol/command-rejected.js";
+import { errorDetail } from "../../protocol/connect-errors.js";
 import type { CommandOptions } from "../../protocol/keys/command-options.js";
+import { SYSTEM_HOLDER_CLOCK } from "../../protocol/lease-holder.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
@@ -10,6 +17,8 @@ import { rejectingLater } from "../../util/next-turn.js";
 import { systemClock } from "../../util/system-clock.js";
 import { messageOf } from "../../util/thrown.js";
 import { tryAsync } from "../../util/try-async.js";
+import { LEASE_COMMAND, type LeaseId } from "../protocol/leases/lease-id.js";
+import type { LeaseSource } from "../protocol/leases/lease-source.js";
 import { leaseTable } from "../protocol/leases/lease-table.js";
 import type { LeasesMember } from "../protocol/leases/lease-types.js";
 import type { CommandFunction, QueryFunction } from "../protocol/typed/calls.js";
@@ -18,7 +27,7 @@ import type { TypedMachine } from "../protocol/typed/machine-types.js";
 import { CONVERSIONS, isReservedName } from "../protocol/typed/reserved-names.js";
 import { toJsonText } from "../protocol/values/json-text.js";
 import { withOwnDefaults } from "../protocol/values/message-defaults.js";
-import { copyValue } from "../protocol/values/plain-data.js";
+import { copyValue, decodeValue } from "../protocol/values/plain-data.js";
 import { LiveView } from "../protocol/views/live-view.js";
 import type {
   InputOfView,
@@ -30,8 +39,9 @@ import type {
 } from "../protocol/views/view-types.js";
 import { type Argument, DatabaseCalls } from "./database-calls.js";
 import { remoteFeed } from "./remote-feed.js";
-import { remoteLeases } from "./remote-leases.js";
 import { RemoteViewSource } from "./remote-view.js";
+
+const { renewLease, releaseLease } = DatabaseService.method;
 
 /**
  * A client of a database. Write its type as `RemoteDatabase<typeof machine>`. With `typeof expose` as the second argument, its
@@ -176,4 +186,47 @@ function argumentOf(subject: string, input: unknown): Argument {
       cause,
     });
   }
+}
+
+/** Reaches the leases of one table through DatabaseService. */
+function remoteLeases(calls: DatabaseCalls, name: string): LeaseSource {
+  /** Until a node has responded to a renewal, a 404 suggests a wrong option. */
+  let wasServed = false;
+  return {
+    table: name,
+    clock: SYSTEM_HOLDER_CLOCK,
+    deadlineMs: calls.deadlineMs,
+    stopped: calls.closed,
+    random: () => Math.random(),
+    warn: (message, lease, error) => emitWarning(`${message} (${lease}): ${messageOf(error)}`),
+    // Only the errors of nodes and of their clients have a detail. The work may also call other services.
+    isOutage: (error) => hasCode(error, [Code.Unavailable]) && errorDetail(error) !== undefined,
+    // A proxy without a node responds with 404, and a host that restarts does not have the group yet.
+    isAbsence: (error) =>
+      hasCode(error, [Code.Unavailable]) ||
+      (wasServed && hasCode(error, [Code.Unimplemented, Code.NotFound])),
+    async renew(lease, options) {
+      const request = { name, lease: toMessage(lease), rejectionAsText: true };
+      const { ttlMs, rejectionText } = await calls.repeatable(renewLease, request, options);
+      wasServed = true;
+      if (rejectionText === "") return ttlMs;
+      throw new CommandRejected(LEASE_COMMAND, ...(decodeValue(rejectionText) as RejectionParts));
+    },
+    async renewBatch(leases, options) {
+      const response = await calls.repeatable(renewLease, { name, batch: leases.map(toMessage) }, options);
+      return response.batchTtlMs;
+    },
+    async release(lease, options) {
+      await calls.repeatable(releaseLease, { name, lease: toMessage(lease) }, options, LEASE_COMMAND);
+    },
+  };
+}
+
+/** An error that would end a feed is permanent, whatever its code. */
+function hasCode(error: unknown, codes: readonly Code[]): boolean {
+  return error instanceof ConnectError && !endsFeed(error) && codes.includes(error.code);
+}
+
+function toMessage({ key, epoch }: LeaseId): MessageInitShape<typeof DatabaseLeaseSchema> {
+  return { row: { case: "keyText", value: toJsonText(key) }, epoch };
 }

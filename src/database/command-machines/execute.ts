@@ -1,5 +1,6 @@
 // Runs one logged command atomically, with the rules of the format that the log has enabled.
 
+import { types } from "node:util";
 import { RuntimeLimitExceeded } from "../../protocol/apply-errors.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Logger } from "../../util/logger.js";
@@ -14,7 +15,13 @@ import { Outcome } from "../ledger/entry-format.js";
 import type { CompiledCommand } from "../machine.js";
 import { encodeValue } from "../protocol/values/plain-data.js";
 import type { StateBackend } from "../state/backend.js";
-import { runtimeLimitIn } from "./runtime-limits.js";
+
+/** V8 marks these errors only by their messages. */
+const MESSAGES: ReadonlySet<string> = new Set([
+  "Maximum call stack size exceeded",
+  "Array buffer allocation failed",
+]);
+const MAX_CAUSES = 8;
 
 /**
  * Returns the outcome. An exception fails only its command, because input can provoke one.
@@ -57,4 +64,18 @@ export function execute(
   } finally {
     backend.end?.();
   }
+}
+
+/**
+ * Recognises exceptions that depend on the process instead of the command. Stack frames shrink when a function is optimized, and free
+ * memory differs between machines, so the same command can fail on one replica and succeed on another. Returns the runtime's error if it
+ * was thrown, or is among the causes of what a handler has thrown instead.
+ */
+function runtimeLimitIn(thrown: unknown): Error | undefined {
+  let error = thrown;
+  for (let depth = 0; depth < MAX_CAUSES && types.isNativeError(error); depth += 1) {
+    if (error.name === "RangeError" && MESSAGES.has(error.message)) return error;
+    error = error.cause;
+  }
+  return undefined;
 }

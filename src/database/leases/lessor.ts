@@ -4,6 +4,7 @@
 // thus elected after the holder sent the renewal, and grants a whole TTL from then. If its release has lowered that TTL, it grants
 // the recorded one once more.
 
+import { isDeepStrictEqual } from "node:util";
 import { TICK_MS } from "../../protocol/lease-clock.js";
 import type { Term } from "../../raft/core/types.js";
 import { requireLeader } from "../../raft/routing/leader-router.js";
@@ -26,7 +27,6 @@ import { describeLease } from "../protocol/leases/lease-id.js";
 import { DurableBackend } from "../state/durable-backend.js";
 import { Confirmations } from "./confirmations.js";
 import { Countdowns, type CountdownsOptions } from "./countdowns.js";
-import { isRecorded, longerTtls, ownTtls } from "./recorded-ttls.js";
 import { encodeTtls, renewalIn } from "./renewal-request.js";
 
 export interface LessorParts extends Pick<CountdownsOptions, "requestEnd"> {
@@ -171,4 +171,27 @@ export class Lessor {
     if (this.#leadership?.countdowns.isRunning === true) return this.#leadership;
     throw new RaftNodeError("proposalDropped", "the leader has not taken over the leases yet");
   }
+}
+
+// Keeps the longest `leases.NAME.ttlMs` on which a holder may rely in the catalog. A leader whose release has a lower option thus knows
+// what an earlier leader may have granted, and grants that once more.
+
+/** Returns the options of this node's release. */
+function ownTtls({ schema }: Database): LeaseTtls {
+  const tables = [...(schema.leases?.values() ?? [])];
+  return Object.fromEntries(
+    tables.flatMap(({ table, ttlMs }) => (ttlMs === undefined ? [] : [[table, ttlMs]])),
+  );
+}
+
+/** Returns the recorded TTLs that exceed the options of this node's release. */
+function longerTtls(database: Database): LeaseTtls {
+  const recorded = Object.entries(database.catalog.leaseTtls ?? {});
+  return Object.fromEntries(
+    recorded.filter(([table, ttlMs]) => ttlMs > (database.schema.leases?.get(table)?.ttlMs ?? 0)),
+  );
+}
+
+function isRecorded({ catalog }: Database, ttls: LeaseTtls): boolean {
+  return isDeepStrictEqual(catalog.leaseTtls ?? {}, ttls);
 }

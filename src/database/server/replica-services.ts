@@ -10,13 +10,14 @@ import type { RaftGroup } from "../../server/embedded-node.js";
 import { roleOf } from "../../server/group-zero.js";
 import type { HostProcess } from "../../server/process/host-process.js";
 import { memberReport, type PeerReports } from "../../server/process/peers/peer-reports.js";
+import { lacksPrevious } from "../../server/services/command-formats.js";
 import { systemClock } from "../../util/system-clock.js";
 import { commonCommandFormat } from "../formats.js";
-import type { ReplicaServices } from "../sending/replica-port.js";
+import type { Beginning, ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import type { MachineGroupOptions } from "./machine-group.js";
+import type { DatabaseMonitor } from "./monitoring/database-monitor.js";
 import { MachineMonitor } from "./monitoring/machine-monitor.js";
-import { surveyBeginning } from "./new-database.js";
 
 const RANDOM_STEPS = 2 ** 32;
 
@@ -84,4 +85,23 @@ async function knowsAllMembers(node: RaftNode): Promise<boolean> {
     () => true,
     () => false,
   );
+}
+
+/**
+ * Finds out how a new group may begin on a node whose database has `previous`. The other members may still run only the earlier machine,
+ * or may already have deleted it.
+ */
+async function surveyBeginning(
+  { formats, stateMachine: { machine } }: Pick<RaftGroup<TypedStateMachine>, "formats" | "stateMachine">,
+  databases: Pick<DatabaseMonitor, "hasRunOn">,
+): Promise<Beginning> {
+  const members = await formats.survey();
+  if (members.some(lacksPrevious)) return "database";
+  // A migration may put rows into a new group, so it must not be skipped without need.
+  if (machine.at(1) !== machine.previous || machine.migrate !== undefined) return "previous";
+  // A member that does not respond may be restarting with the release that deletes `previous`.
+  const runsDatabase = members.every(({ id, metrics }) =>
+    metrics === undefined ? databases.hasRunOn(id, machine) : metrics.database !== undefined,
+  );
+  return runsDatabase ? "either" : "previous";
 }

@@ -13,6 +13,7 @@ import { requiringIndexes } from "../engine/indexes/unfinished-index.js";
 import { TableReader } from "../engine/operator/table-reader.js";
 import { Machine } from "../machine.js";
 import { openMachine } from "../open-machine.js";
+import { CONVERSIONS, IMPLICIT_METHODS, isReservedName } from "../protocol/typed/reserved-names.js";
 import { routedReplica } from "../replica/replica.js";
 import { whenReadable } from "../replica/run-query.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
@@ -20,7 +21,6 @@ import type { TypedStateMachine } from "../typed-state-machine.js";
 import { databaseRoutes } from "./exposed/database-service.js";
 import { checkExposure, type Exposure, refuseStrayHook } from "./exposed/exposure.js";
 import type { MachineGroup, MachineGroupOptions } from "./machine-group.js";
-import { warnOfCollidingNames } from "./name-warnings.js";
 import { replicaServices } from "./replica-services.js";
 import { tableRoutes } from "./table-service.js";
 import { typedTraits } from "./typed-traits.js";
@@ -99,4 +99,25 @@ async function saveState({ node, logger }: RaftGroup<TypedStateMachine>): Promis
   } catch (error) {
     logger.debug({ error }, "the snapshot that saves the state was not awaited");
   }
+}
+
+/** Warns of commands and queries whose names collide with methods that JavaScript gives to every object. */
+function warnOfCollidingNames(machine: Machine, exposure: Exposure | undefined, logger: Logger): void {
+  const warn = (names: readonly string[], problem: string): void => {
+    if (names.length > 0) logger.warn({ names, needsAction: true }, `${problem}: rename them`);
+  };
+  warn(
+    namesOf(machine).filter((name) => IMPLICIT_METHODS.has(name)),
+    "await and JSON.stringify call a replica's commands and queries that have these names",
+  );
+  const listed = exposure === undefined ? [] : namesOf(exposure);
+  warn(listed.filter(isReservedName), "connectDatabase cannot call these names of expose");
+  warn(
+    listed.filter((name) => CONVERSIONS.has(name)),
+    "connectDatabase sends nothing if these names of expose are called without arguments",
+  );
+}
+
+function namesOf({ commands, queries }: Machine | Exposure): string[] {
+  return [...new Set([...commands.keys(), ...queries.keys()])];
 }

@@ -18,12 +18,11 @@ import type { MessageHandler } from "../../rpc/calls/route-table.js";
 import { callErrorOf } from "../../rpc/wire/call-error.js";
 import type { Clock } from "../../util/clock.js";
 import type { Logger } from "../../util/logger.js";
+import { messageOf } from "../../util/thrown.js";
 import type { NodeId } from "../core/types.js";
 import { CLUSTER_HEADER } from "./headers.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
-import type { Sender } from "./peers/admission.js";
-import { requireMember } from "./peers/admission.js";
-import { ForeignSenders } from "./peers/foreign-senders.js";
+import { requireMember, type Sender } from "./peers/admission.js";
 import type { OpenGroups } from "./peers/open-groups.js";
 import { toPeerError } from "./peers/peer-errors.js";
 import { SenderChecks, type SenderChecksOptions } from "./peers/sender-checks.js";
@@ -32,6 +31,9 @@ import { bodyOf } from "./snapshots/snapshot-descriptor.js";
 import { IncomingSnapshots } from "./snapshots/snapshot-receiver.js";
 import { ReceivedMetrics } from "./transport-metrics.js";
 import { decodeMessage, EnvelopeError } from "./wire/envelope.js";
+
+/** A sender repeats a rejected envelope at every tick. */
+const WARN_EVERY_MS = 60_000;
 
 export interface HostServiceOptions extends SenderChecksOptions {
   readonly logger: Logger;
@@ -220,4 +222,39 @@ class HostService {
 /** Servers other than our listeners run this instead. They would wait for the endless stream when they shut down. */
 function refuseStream(): never {
   throw new ConnectError("this server takes envelopes only through SendRaftMessage", Code.Unimplemented);
+}
+
+/**
+ * Warns of envelopes that this node rejects because their sender is no RaftNode, such as a loop around RawNode. Otherwise only that
+ * sender would learn why this node never joins or catches up.
+ */
+class ForeignSenders {
+  readonly #warnedMs = new Map<string, number>();
+
+  constructor(private readonly parts: { readonly logger: Logger; readonly clock: Clock }) {}
+
+  rejectedHeaders(error: unknown): void {
+    this.#warn("rejected Raft messages from a sender that does not name its cluster", {
+      problem: messageOf(error),
+      remedy: "if it is a member, let it send the headers raft-cluster-id, raft-from and raft-address",
+    });
+  }
+
+  rejectedSnapshot({ from }: Message, error: unknown): void {
+    this.#warn("rejected a snapshot from a leader that is no RaftNode, so this node cannot catch up", {
+      peer: from.toString(),
+      problem: messageOf(error),
+      remedy:
+        "RaftNode cannot restore the inline snapshots of a loop around RawNode, or of raft-rs: run the leader's program on " +
+        "this node too, or transfer the leadership to a RaftNode",
+    });
+  }
+
+  #warn(message: string, fields: Readonly<Record<string, string>>): void {
+    const { logger, clock } = this.parts;
+    const nowMs = clock.nowMs();
+    if (nowMs - (this.#warnedMs.get(message) ?? Number.NEGATIVE_INFINITY) < WARN_EVERY_MS) return;
+    this.#warnedMs.set(message, nowMs);
+    logger.warn({ ...fields, needsAction: true }, message);
+  }
 }

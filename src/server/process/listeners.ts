@@ -1,5 +1,6 @@
 // Opens the listeners of a process, which makes it reachable.
 
+import { isIP } from "node:net";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { RoutesOfGroup } from "../../raft/transport/group-routing.js";
 import { maxRequestBytes, transportLimits } from "../../raft/transport/limits.js";
@@ -16,6 +17,7 @@ import { type HostAndPort, readAddress } from "../../rpc/dialing/address.js";
 import type { Http1Listener } from "../../rpc/listeners/http1-server.js";
 import type { Http2Listener } from "../../rpc/listeners/http2-server.js";
 import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
+import type { Logger } from "../../util/logger.js";
 import { MAX_DELAY_MS } from "../../util/system-clock.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { probesOnly } from "../http/operator-http.js";
@@ -25,10 +27,11 @@ import { MountedRoutes } from "../mount/mounted-routes.js";
 import type { CallChecks } from "../security/access.js";
 import { originPolicy } from "../security/allowed-origins.js";
 import { peerTls } from "../security/node-certificates.js";
-import type { Certificates, ServerTls } from "../security/tls.js";
+import { type Certificates, isLoopbackHost, type ServerTls } from "../security/tls.js";
 import { advertisedAddress } from "./addresses.js";
 import type { HostProcess } from "./host-process.js";
-import { warnOfLoopback } from "./loopback-warning.js";
+
+const LOCALHOST = /(^|\.)localhost(\.localdomain)?\.?$/i;
 
 /** The routes and pages that the listeners serve. */
 export interface ListenerServices {
@@ -147,4 +150,18 @@ export async function openListeners(
 /** Returns how long calls in flight may take to finish at shutdown. */
 export function shutdownGraceMs(options: { readonly shutdownGraceMs?: number | undefined }): number {
   return Math.min(options.shutdownGraceMs ?? DEFAULT_SHUTDOWN_GRACE_MS, MAX_DELAY_MS);
+}
+
+/**
+ * Warns of a name that was bound to the loopback, as Debian resolves a machine's own name. It is not refused, because clusters for
+ * development use such aliases.
+ * @param option the name of the option that sets this listener's address
+ */
+function warnOfLoopback(logger: Logger, option: string, { host }: HostAndPort, bound: HostAndPort): void {
+  if (isIP(host) !== 0 || LOCALHOST.test(host) || !isLoopbackHost(bound.host)) return;
+  logger.warn(
+    { host, address: bound.host, needsAction: true },
+    `${host} resolves to the loopback address ${bound.host} here, so other machines cannot reach this node. If they must, set ${option} to ` +
+      `an address of this machine's network, or to 0.0.0.0:${bound.port}, or correct /etc/hosts`,
+  );
 }

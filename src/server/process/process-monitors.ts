@@ -1,15 +1,17 @@
 // What a process observes about itself and all of its groups.
 
 import type { Cleanup } from "../../util/cleanup.js";
-import type { Clock } from "../../util/clock.js";
+import type { Cancel, Clock } from "../../util/clock.js";
+import { Histogram, type HistogramView } from "../../util/histogram.js";
 import type { Logger } from "../../util/logger.js";
 import { DiskProbe } from "../monitoring/disk-probe.js";
-import { EventLoopDelay } from "../monitoring/event-loop-delay.js";
 import { GroupTotals } from "../monitoring/group-totals.js";
 import { MachineMonitors } from "../monitoring/machine-monitors.js";
 import { OpenFiles } from "../monitoring/open-files.js";
 import { loadTracing, type Tracing } from "../monitoring/open-telemetry.js";
 import { RouteMetrics } from "../monitoring/route-metrics.js";
+
+const SAMPLE_INTERVAL_MS = 50;
 
 export interface ProcessMonitors {
   readonly eventLoopDelay: EventLoopDelay;
@@ -41,4 +43,31 @@ export function startMonitors(
     routeMetrics: new RouteMetrics(),
     tracing: loadTracing(),
   };
+}
+
+/**
+ * Measures event loop delay as the lateness of a 50 ms timer. Everything on the event loop is delayed equally, including elections and
+ * heartbeats.
+ */
+export class EventLoopDelay {
+  readonly #delay = new Histogram();
+  readonly #cancel: Cancel;
+  #lastMs: number;
+
+  constructor(clock: Clock) {
+    this.#lastMs = clock.nowMs();
+    this.#cancel = clock.every(SAMPLE_INTERVAL_MS, () => {
+      const nowMs = clock.nowMs();
+      this.#delay.record(Math.max(0, nowMs - this.#lastMs - SAMPLE_INTERVAL_MS));
+      this.#lastMs = nowMs;
+    });
+  }
+
+  view(): HistogramView {
+    return this.#delay.view();
+  }
+
+  stop(): void {
+    this.#cancel();
+  }
 }

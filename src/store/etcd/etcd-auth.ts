@@ -11,11 +11,11 @@ import { callUnary } from "../../rpc/dialing/unary.js";
 import type { AuthorizedOptions } from "../../server/services/leader/current-rules.js";
 import { FORWARDED_HEADER } from "../../server/services/leader/forwarding.js";
 import { SerialQueue } from "../../util/serial-queue.js";
+import { TaskQueue } from "../../util/task-queue.js";
 import { authRevisionOf } from "../kv/commands/command-caller.js";
 import { encodeAuthChange } from "../kv/commands/kv-command.js";
 import { formatWith } from "../kv/kv-formats.js";
 import { AUTH_PROBLEMS, ROOT } from "../kv/metadata/auth.js";
-import { CallerLimit } from "../users/caller-limit.js";
 import { LoginKey } from "../users/logins.js";
 import { Passwords } from "../users/passwords.js";
 import { etcdError, withEtcdErrors } from "./etcd-errors.js";
@@ -209,4 +209,34 @@ function notEnabled() {
 
 function wrongPassword() {
   return etcdError("etcdserver: authentication failed, invalid user ID or password", Code.InvalidArgument);
+}
+
+/** Limits the tasks in flight per caller and queues the rest, so that one busy caller does not delay the others. */
+export class CallerLimit {
+  /** A caller has a queue only while it has tasks. */
+  readonly #queues = new Map<string, TaskQueue>();
+
+  /**
+   * @param maxInFlight the maximum number of tasks in flight per caller
+   * @param maxWaiting the maximum number of queued tasks per caller
+   */
+  constructor(
+    private readonly maxInFlight: number,
+    private readonly maxWaiting: number,
+    private readonly refusal: () => Error,
+  ) {}
+
+  /** Runs `work` when the caller has capacity. Rejects with `refusal()` if the caller's queue is full. */
+  async run<T>(name: string, work: () => Promise<T>): Promise<T> {
+    const queue = this.#queues.get(name) ?? this.#createQueue(name);
+    if (queue.size >= this.maxWaiting) throw this.refusal();
+    return queue.add(work);
+  }
+
+  #createQueue(name: string): TaskQueue {
+    const queue = new TaskQueue(this.maxInFlight);
+    queue.addEventListener("idle", () => this.#queues.delete(name));
+    this.#queues.set(name, queue);
+    return queue;
+  }
 }

@@ -1,30 +1,34 @@
 // A node of a test cluster that runs a typed machine.
 
+import { inspect } from "node:util";
 import { readOnlyError } from "../../database/command-machines/memory/scope.js";
-import type { Copied } from "../../database/definition.js";
+import type { Copied, MachineTypes } from "../../database/definition.js";
 import { requiringIndexes } from "../../database/engine/indexes/unfinished-index.js";
 import type { Machine } from "../../database/machine.js";
 import type { LeasesMember } from "../../database/protocol/leases/lease-types.js";
-import { encodeValue } from "../../database/protocol/values/plain-data.js";
+import { copyValue, encodeValue } from "../../database/protocol/values/plain-data.js";
 import type { ReplicaViews } from "../../database/replica/local-views.js";
 import { type DatabaseMethods, type Replica, routedReplica } from "../../database/replica/replica.js";
 import { whenReadable } from "../../database/replica/run-query.js";
 import type { TableScanner } from "../../database/replica/table-scan.js";
 import type { ReplicaServices } from "../../database/sending/replica-port.js";
+import { RecordTable } from "../../database/tables/table.js";
 import type { TypedStateMachine } from "../../database/typed-state-machine.js";
 import type { CommandOptions } from "../../protocol/keys/command-options.js";
-import type { MemberReport } from "../../protocol/machine-version.js";
-import { NEWEST_FORMAT } from "../../protocol/machine-version.js";
+import { type MemberReport, NEWEST_FORMAT } from "../../protocol/machine-version.js";
+import type { LogIndex } from "../../raft/core/types.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { NodeProcess } from "./node-process.js";
-import { stateCopy } from "./state-copy.js";
 import { testLeases } from "./test-leases.js";
 import { type ReadOptions, reportingErrors, TestNode } from "./test-node.js";
 import { testViews } from "./test-views.js";
 import type { World } from "./world.js";
+
+/** The latest copy of each set of tables. Tests poll the state, and read it once for each row. */
+const latestCopies = new WeakMap<object, { readonly appliedIndex: LogIndex; readonly tables: object }>();
 
 /** A class cannot declare a member for some machines only, but it can inherit one. */
 interface TypedTestNode<M extends Machine> extends TestNode<TypedStateMachine<M["types"]>>, LeasesMember<M> {}
@@ -144,4 +148,32 @@ function survey(world: World, { id }: RaftNode): (MemberReport | undefined)[] {
     .filter((other) => other !== id && world.network.connects(id, other))
     .map((other) => ({ wallClockMs: world.wallClockMs(other), format: NEWEST_FORMAT }));
   return reports.length > 0 ? reports : [undefined];
+}
+
+/** Assertions see the rows that the table has now. Its methods still read the node, because tests poll them. */
+function comparableTable(source: RecordTable): RecordTable {
+  const rows = source.captureRows();
+  // Assertions compare enumerable own properties. This one is a getter, because most tables are never compared.
+  return Object.defineProperties(source.clone(), {
+    rows: { enumerable: true, get: rows },
+    [inspect.custom]: { value: rows },
+  });
+}
+
+/** Copies the state of a typed machine, so that a test can keep it, compare it and print it. */
+export function stateCopy<Types extends MachineTypes>({
+  state,
+  appliedIndex,
+}: TypedStateMachine<Types>): Copied<Types["state"]> {
+  const hasTables = Object.values(Object(state)).some((field) => field instanceof RecordTable);
+  return (hasTables ? copyTables(Object(state), appliedIndex) : copyValue(state)) as Copied<Types["state"]>;
+}
+
+function copyTables(source: Readonly<Record<string, RecordTable>>, appliedIndex: LogIndex): object {
+  const latest = latestCopies.get(source);
+  if (latest?.appliedIndex === appliedIndex) return latest.tables;
+  const copies = Object.entries(source).map(([name, table]) => [name, comparableTable(table)]);
+  const tables: object = Object.freeze(Object.fromEntries(copies));
+  latestCopies.set(source, { appliedIndex, tables });
+  return tables;
 }

@@ -15,8 +15,7 @@ import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import type { Logger } from "../../util/logger.js";
 import { STOPPED_CLOCK } from "../time/stopped-clock.js";
 import { describeBytes, type MachineDriver } from "./machine-driver.js";
-import { stateCopy } from "./state-copy.js";
-import { TestReplica } from "./test-replica.js";
+import { stateCopy, TestReplica } from "./test-replica.js";
 
 /** @param next the release against which the test is written */
 export function typedDriver(

@@ -22,10 +22,17 @@ import {
   VERSION_HINT,
 } from "./compatibility.js";
 import { type FailureKind, Finding } from "./failure.js";
-import { type Inspector, snapshotOf, unlessBuilding } from "./inspector.js";
-import { resultText, type Step, type Witness } from "./recording.js";
+import {
+  digestOf,
+  type Inspector,
+  resultText,
+  type Step,
+  snapshotOf,
+  unlessBuilding,
+  type ViewHistory,
+  type Witness,
+} from "./recording.js";
 import { difference, differences, type StateView, viewOf } from "./state-view.js";
-import { digestOf, type ViewHistory } from "./view-history.js";
 
 /** The twin's clock is off by up to two years, so that every comparison with a deadline can go the other way. */
 const MAX_SKEW_MS = 2 * 365 * 24 * 3_600_000;

@@ -17,9 +17,8 @@ import type { Random } from "../time/random.js";
 import { Audit } from "./audit.js";
 import { Finding, SimulationFailure } from "./failure.js";
 import { Faults } from "./faults.js";
-import { type Inspector, inspector } from "./inspector.js";
 import { Mistakes } from "./mistakes.js";
-import { Recording, type Step } from "./recording.js";
+import { type Inspector, inspector, Recording, type Step } from "./recording.js";
 import { Retries } from "./retries.js";
 import { shortened } from "./state-view.js";
 

@@ -6,7 +6,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { findCluster } from "../../../src/cli/cluster/cluster-file.js";
-import { exampleCommands, restartCommand } from "../../../src/cli/cluster/hints.js";
+import { exampleCommands, restartCommand } from "../../../src/cli/commands/cluster.js";
 import { readLockFile } from "../../../src/cli/demo/records.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { replace } from "../surroundings.js";

@@ -3,8 +3,7 @@
 
 import { spawnSync } from "node:child_process";
 import { beforeAll, describe, expect, test } from "vitest";
-import { allCommands, commandTree } from "../../../src/cli/completion/command-tree.js";
-import { SHELLS } from "../../../src/cli/completion/scripts.js";
+import { allCommands, commandTree, SHELLS } from "../../../src/cli/completion/scripts.js";
 import { createProgram } from "../../../src/cli/program.js";
 import { runInProcess } from "../recorded-output.js";
 

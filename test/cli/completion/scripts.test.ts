@@ -3,8 +3,7 @@
 
 import { Command, Option } from "commander";
 import { expect, test } from "vitest";
-import { commandTree } from "../../../src/cli/completion/command-tree.js";
-import { completionScript, SHELLS } from "../../../src/cli/completion/scripts.js";
+import { commandTree, completionScript, SHELLS } from "../../../src/cli/completion/scripts.js";
 
 function smallProgram(): Command {
   const program = new Command("raft-node").option("-q, --quiet", "say nothing");

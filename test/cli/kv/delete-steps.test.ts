@@ -3,8 +3,8 @@
 
 import { expect, test } from "vitest";
 import { toCommandError } from "../../../src/cli/client-session.js";
+import { deleteInParts } from "../../../src/cli/commands/delete.js";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
-import { deleteInParts } from "../../../src/cli/kv/delete-in-parts.js";
 import { PlacementError } from "../../../src/client/error.js";
 
 /** The request never arrives, or its response is lost. */

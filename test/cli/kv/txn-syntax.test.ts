@@ -1,7 +1,7 @@
 // The command-line syntax of transactions: its meaning, the quoting of keys and values, and invalid input.
 
 import { describe, expect, test } from "vitest";
-import { parseCompare, parseStep } from "../../../src/cli/kv/txn-syntax.js";
+import { parseCompare, parseStep } from "../../../src/cli/commands/txn.js";
 
 /** Too large for a number to hold exactly. */
 const LARGEST = 10n ** 19n - 1n;

@@ -1,8 +1,8 @@
 // The client calls that a load makes: the keys it writes and removes, each kind of operation, and how results are counted.
 
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { removeLoadKeys, writeLoadKeys } from "../../../src/cli/commands/bench.js";
 import { type LoadOptions, percentileMs, runLoad } from "../../../src/cli/load/load.js";
-import { removeLoadKeys, writeLoadKeys } from "../../../src/cli/load/load-keys.js";
 import {
   loadKey,
   OPERATION_KINDS,

@@ -2,7 +2,7 @@
 
 import { Code, ConnectError, type ServiceImpl } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { writeLoadKeys } from "../../../src/cli/load/load-keys.js";
+import { writeLoadKeys } from "../../../src/cli/commands/bench.js";
 import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { transportLimits } from "../../../src/raft/transport/limits.js";

@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { exportLines } from "../../../src/cli/table/export/export-lines.js";
+import { exportLines } from "../../../src/cli/table/export/export-table.js";
 import type { ReadOptions } from "../../../src/cli/table/import/read-rows.js";
 import { toJsonText } from "../../../src/database/protocol/values/json-text.js";
 import { decodeValue, encodeValue } from "../../../src/database/protocol/values/plain-data.js";

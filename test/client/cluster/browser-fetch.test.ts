@@ -1,7 +1,7 @@
 // Tests the causes that a page is told of when its browser reports only that a request has failed.
 
 import { expect, onTestFinished, test, vi } from "vitest";
-import { explainingFetch } from "../../../src/client/cluster/browser-fetch.js";
+import { explainingFetch } from "../../../src/client/cluster/browser-transport.js";
 
 test("a large request that fails at an address that has responded names a proxy's limit", async () => {
   const network = vi.spyOn(globalThis, "fetch");

@@ -9,7 +9,7 @@ import { FailoverTransport } from "../../../src/client/cluster/failover-transpor
 import { connectDatabase } from "../../../src/client.js";
 import { remoteDatabase } from "../../../src/database/client/remote-database.js";
 import type { LeaseSource } from "../../../src/database/protocol/leases/lease-source.js";
-import { RenewalBatches } from "../../../src/database/protocol/leases/renewal-batches.js";
+import { RenewalBatches } from "../../../src/database/protocol/leases/lease-table.js";
 import { DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
 import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { SYSTEM_HOLDER_CLOCK } from "../../../src/protocol/lease-holder.js";

@@ -8,7 +8,7 @@ import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { toCommandError } from "../../../src/cli/client-session.js";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
-import { clusterBody } from "../../../src/cli/table/export/sources.js";
+import { clusterBody } from "../../../src/cli/table/export/export-table.js";
 import { PlacementError } from "../../../src/client/error.js";
 import { connectDatabase } from "../../../src/client.js";
 import { SnapshotInfoSchema } from "../../../src/gen/raftnode/admin_pb.js";

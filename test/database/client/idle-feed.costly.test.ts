@@ -6,9 +6,13 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest"
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
 import { remoteDatabase } from "../../../src/database/client/remote-database.js";
 import { encodeValue } from "../../../src/database/protocol/values/plain-data.js";
-import { exposedChanges, type FeedSource } from "../../../src/database/server/exposed/exposed-feed.js";
+import {
+  exposedChanges,
+  type FeedResponse,
+  type FeedSource,
+  SharedResponses,
+} from "../../../src/database/server/exposed/exposed-feed.js";
 import { checkExposure } from "../../../src/database/server/exposed/exposure.js";
-import { type FeedResponse, SharedResponses } from "../../../src/database/server/exposed/shared-responses.js";
 import { DatabaseChangesRequestSchema, DatabaseService } from "../../../src/gen/raftnode/database_pb.js";
 import { RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { delay } from "../../../src/util/delay.js";

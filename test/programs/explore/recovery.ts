@@ -1,7 +1,7 @@
 // A group that is stuck violates no safety property. So the faults of an end state are lifted, and its nodes only tick: they must
 // elect a leader, finish any joint change, and apply that leader's whole log.
 
-import { randomIntOf } from "../../../src/web/playground/story/random.js";
+import { randomIntOf } from "../../../src/web/playground/story/arguments.js";
 import { Violation } from "./guarantees.js";
 import { isMessage } from "./node-state.js";
 import type { Input, Replica, Work } from "./replica.js";

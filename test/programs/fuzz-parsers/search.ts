@@ -19,7 +19,7 @@ export const PARSERS: Readonly<Record<string, readonly string[]>> = {
     "stream-window-size",
   ),
   hpack: http2("header-decoder", "huffman", "request-headers"),
-  "decoded-size": ["src/rpc/protocols/decoded-size.ts", "src/rpc/protocols/field-costs.ts"],
+  "decoded-size": ["src/rpc/protocols/decoded-size.ts"],
 };
 
 export interface SearchOptions {

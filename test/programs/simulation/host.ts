@@ -13,8 +13,8 @@ import type { PeerTransport } from "../../../src/raft/runtime/ports/transport.js
 import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
-import { bootstrapIfNew } from "../../../src/server/group/bootstrap-log.js";
 import type { GroupBootstrap } from "../../../src/server/group/group-startup.js";
+import { bootstrapIfNew } from "../../../src/server/group/open-storage.js";
 import { MemberIdentities } from "../../../src/server/process/peers/member-identities.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { KvWriter } from "../../../src/store/kv/kv-writer.js";

@@ -2,7 +2,7 @@
 
 import { METHODS } from "node:http";
 import { expect, test } from "vitest";
-import { isCrossSiteWrite } from "../../../src/rpc/adapters/cross-site.js";
+import { isCrossSiteWrite } from "../../../src/rpc/adapters/http1-adapter.js";
 
 const HOST = "node.example:8080";
 const READS = ["GET", "HEAD", "OPTIONS"];

@@ -15,7 +15,7 @@ import type { GroupId } from "../../../src/raft/core/types.js";
 import { selectByGroup } from "../../../src/raft/transport/group-routing.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { buildRouting, type Routes } from "../../../src/rpc/calls/routing.js";
-import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
+import { callByExchange } from "../../../src/rpc/dialing/address-connections.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { propertyRuns } from "../../support/property.js";
 import { exchangeOn, sessionTo } from "../support/loopback.js";

@@ -13,8 +13,8 @@ import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/raftnod
 import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
+import { callByExchange } from "../../../src/rpc/dialing/address-connections.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
-import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { systemClock } from "../../raft/transport/support/doubles.js";
 import { drain } from "../../support/iteration.js";

@@ -5,9 +5,9 @@ import { constants } from "node:http2";
 import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { describe, expect, test, vi } from "vitest";
+import { ExchangeBySize } from "../../../src/rpc/dialing/address-connections.js";
 import { AwaitedResponse, type ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
 import { CallStream } from "../../../src/rpc/exchange/call-stream.js";
-import { ExchangeBySize } from "../../../src/rpc/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import {
   EXCHANGE_PATH,

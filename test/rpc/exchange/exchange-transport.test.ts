@@ -4,8 +4,8 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test, vi } from "vitest";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/raftnode/common_pb.js";
 import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { callByExchange } from "../../../src/rpc/dialing/address-connections.js";
 import type { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
-import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
 
 const { get } = KvService.method;

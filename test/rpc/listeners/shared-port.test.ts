@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { createServer, type Socket } from "node:net";
 import { PassThrough } from "node:stream";
 import { expect, test, vi } from "vitest";
-import { divideByProtocol } from "../../../src/rpc/listeners/shared-port.js";
+import { divideByProtocol } from "../../../src/rpc/listeners/http2-server.js";
 
 test.each([
   [["GET / HTTP/1.1"], "HTTP/1.1"],

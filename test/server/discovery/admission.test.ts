@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { NodeDescriptionSchema } from "../../../src/gen/raftnode/discovery_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import { admit } from "../../../src/server/discovery/admission.js";
+import { admit } from "../../../src/server/discovery/discovery-service.js";
 import { settledGroup } from "../../raft/runtime/support.js";
 import { addressOf, ELECTION_MS } from "../../support/node-harness.js";
 

@@ -14,7 +14,7 @@ import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import { LeaderBalance } from "../../../src/server/host/groups/leader-balance.js";
-import { DuplicateNodeDetector } from "../../../src/server/process/peers/duplicate-node-detector.js";
+import { DuplicateNodeDetector } from "../../../src/server/process/peers/host-network.js";
 import type { RaftHostOptions } from "../../../src/start/raft-host.js";
 import { startRaftHost } from "../../../src/start/start-raft-host.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";

@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import type { ProgressStatus } from "../../../src/raft/core/status.js";
 import { NodeMetrics } from "../../../src/raft/runtime/metrics.js";
-import { RecentLoad } from "../../../src/server/monitoring/recent-load.js";
+import { RecentLoad } from "../../../src/server/monitoring/node-usage.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 function progressOf(matched: bigint, at: number): ProgressStatus {

@@ -3,7 +3,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { Ticker } from "../../../src/raft/runtime/ticker.js";
-import { withSharedIntervals } from "../../../src/server/process/shared-intervals.js";
+import { withSharedIntervals } from "../../../src/server/process/group-resources.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../support/property.js";
 

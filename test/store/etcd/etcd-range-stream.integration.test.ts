@@ -10,7 +10,7 @@ import {
   type RangeResponse,
   type RangeStreamResponse,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { rangeStream } from "../../../src/store/etcd/etcd-range-stream.js";
+import { rangeStream } from "../../../src/store/etcd/etcd-kv.js";
 import { EtcdStore } from "../../../src/store/etcd/etcd-store.js";
 import { startMemoryNode } from "../memory-node.js";
 import { directContext } from "./direct-call.js";

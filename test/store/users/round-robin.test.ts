@@ -3,8 +3,8 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { CallerLimit } from "../../../src/store/users/caller-limit.js";
-import { RoundRobin } from "../../../src/store/users/round-robin.js";
+import { CallerLimit } from "../../../src/store/etcd/etcd-auth.js";
+import { RoundRobin } from "../../../src/store/users/passwords.js";
 import { propertyRuns } from "../../support/property.js";
 
 const tooMuch = () => new Error("queue is full");

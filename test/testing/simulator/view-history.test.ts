@@ -1,8 +1,8 @@
 // The simulator can show any state of a run, although it keeps only the changes between them.
 
 import { expect, test } from "vitest";
+import { ViewHistory } from "../../../src/testing/simulator/recording.js";
 import { viewOf } from "../../../src/testing/simulator/state-view.js";
-import { ViewHistory } from "../../../src/testing/simulator/view-history.js";
 
 const MIB = 1024 * 1024;
 const linesOf = (view: string): string[] => view.split("\n").sort();

@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import { LeaseInfoSchema } from "../../../src/gen/raftnode/kv_pb.js";
 import { ClusterResponseSchema } from "../../../src/gen/raftnode/metrics_pb.js";
-import { recentLoad } from "../../../src/web/console/cluster/load.js";
+import { recentLoad } from "../../../src/web/console/cluster/load-graphs.js";
 import { endOf, visible, visibleName } from "../../../src/web/console/keys/key-names.js";
 import {
   editableOf,
@@ -13,7 +13,7 @@ import {
   shown,
   withLineEnds,
 } from "../../../src/web/console/keys/value-forms.js";
-import { locksOf } from "../../../src/web/console/leases/locks.js";
+import { locksOf } from "../../../src/web/console/leases/leases-page.js";
 import { bytes, duration } from "../../../src/web/console/parts/format.js";
 
 const encode = (text: string) => new TextEncoder().encode(text);

@@ -337,7 +337,7 @@ async function openFindings(failedIds: readonly bigint[], deletions: { group: bi
       groups: () => ({ groups: failedIds.map(failed) }),
     });
   });
-  const { GroupFindings } = await import("../../../src/web/console/groups/group-findings.js");
+  const { GroupFindings } = await import("../../../src/web/console/groups/groups-console.js");
   page.show(h(GroupFindings, { nodes }));
   return page;
 }

@@ -11,19 +11,21 @@ import {
 } from "../../../protocol/lease-holder.js";
 import type { StateCallOptions } from "../../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Cancel } from "../../../util/clock.js";
 import { nextTurn, rejectingLater } from "../../../util/next-turn.js";
 import { checkedSignal, onAbortOf } from "../../../util/shared-signal.js";
 import { shown } from "../../../util/shown.js";
 import { requireKnownOptions } from "../../../util/unknown-option.js";
 import { isObject } from "../values/object-kinds.js";
-import { describeLease, type LeaseId, leaseId } from "./lease-id.js";
+import { describeLease, type LeaseId, leaseId, MAX_BATCH_LEASES } from "./lease-id.js";
 import type { LeaseSource } from "./lease-source.js";
 import type { HeldLease, LeaseTable } from "./lease-types.js";
-import { RenewalBatches } from "./renewal-batches.js";
 import { whileHeld } from "./while-held.js";
 
 /** Behind a proxy, a client cannot see that its renewal has reached a frozen node. This leaves time for four attempts. */
 const RESEND_SHARE = 0.15;
+/** A twentieth of the shortest TTL. */
+const GATHER_MS = 50;
 
 export function leaseTable(source: LeaseSource): LeaseTable<unknown> {
   const { clock } = source;
@@ -160,5 +162,43 @@ class Lease implements HeldLease {
   /** A holder whose signal has aborted may want to hold the same lease again. If the release fails, the lease is left to expire. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (!this.signal.aborted) await this.release().catch(() => {});
+  }
+}
+
+interface Waiting {
+  readonly lease: LeaseId;
+  readonly deadlineMs: number;
+  readonly signal: AbortSignal;
+  readonly resolve: (ttlMs: Promise<number>) => void;
+}
+
+/** Gathers the periodic renewals of one table, so that a program with thousands of leases sends few requests. */
+export class RenewalBatches {
+  readonly #waiting: Waiting[] = [];
+  #cancelTimer: Cancel | undefined;
+
+  constructor(private readonly source: LeaseSource) {}
+
+  /** Returns the TTL. @param signal aborts when the holder gives up @throws as `LeaseSource.renew` does */
+  async renew(lease: LeaseId, deadlineMs: number, signal: AbortSignal): Promise<number> {
+    const ttlMs = await new Promise<number>((resolve) => {
+      this.#waiting.push({ lease, deadlineMs, signal, resolve });
+      if (this.#waiting.length >= MAX_BATCH_LEASES) this.#send();
+      else this.#cancelTimer ??= this.source.clock.after(GATHER_MS, () => this.#send());
+    });
+    return ttlMs > 0 ? ttlMs : this.source.renew(lease, { deadlineMs, signal });
+  }
+
+  #send(): void {
+    this.#cancelTimer?.();
+    this.#cancelTimer = undefined;
+    const gathered = this.#waiting.splice(0);
+    for (const { signal, resolve } of gathered) if (signal.aborted) resolve(Promise.reject(signal.reason));
+    const batch = gathered.filter(({ signal }) => !signal.aborted);
+    if (batch.length === 0) return;
+    const leases = batch.map(({ lease }) => lease);
+    const deadlineMs = Math.max(...batch.map((waiting) => waiting.deadlineMs));
+    const response = this.source.renewBatch(leases, { deadlineMs });
+    for (const [at, { resolve }] of batch.entries()) resolve(response.then((ttls) => ttls[at] ?? 0));
   }
 }

@@ -5,16 +5,17 @@
 import { parseJson } from "../../../util/json.js";
 import { LIMIT_MESSAGES } from "./library-limits.js";
 import { sharingOwnDefaults, withOwnDefaults } from "./message-defaults.js";
-import { contentsOf, isObject, kindOf, type ObjectKind, requireExact } from "./object-kinds.js";
-import { needsNoTags } from "./ordinary-json.js";
-import { isBuffer, toBase64 } from "./platform.js";
+import { contentsOf, type Fields, isObject, kindOf, type ObjectKind, requireExact } from "./object-kinds.js";
+import { isBuffer, toBase64, types } from "./platform.js";
 import { primitiveText, tagged } from "./primitive-text.js";
-import { smallValueText } from "./small-value.js";
+import { lookUpGetter, smallValueText } from "./small-value.js";
 import { type Unwrap, ValueCopier } from "./value-copier.js";
 import { ValueDecoder } from "./value-decoder.js";
 import { locate } from "./value-path.js";
 
 const DIRECT_LEVELS = 16;
+/** It bounds the call stack. */
+const MAX_DEPTH = 16;
 
 export interface EncodeOptions {
   readonly maxDepth?: number;
@@ -165,4 +166,28 @@ function tagOf(value: object, kind: ObjectKind): string | undefined {
   if (kind !== "object") return kind === "array" ? undefined : kind;
   if (Object.getPrototypeOf(value) === null) return "bare";
   return Object.hasOwn(value, "$") || Object.hasOwn(value, "__proto__") ? "object" : undefined;
+}
+
+/** Whether the value is a tree of ordinary objects and arrays that needs no tag. */
+function needsNoTags(value: unknown, visited = new Set<object>(), levels = MAX_DEPTH): boolean {
+  if (typeof value === "number") return Number.isFinite(value) && !Object.is(value, -0);
+  if (!isObject(value)) return value === null || typeof value === "string" || typeof value === "boolean";
+  const { size } = visited;
+  if (levels < 1 || types.isProxy(value) || visited.add(value).size === size || "toJSON" in value)
+    return false;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  if (Array.isArray(value)) {
+    if (prototype !== Array.prototype) return false;
+    for (const item of value) if (!needsNoTags(item, visited, levels - 1)) return false;
+    return true;
+  }
+  // `JSON.stringify` unwraps a boxed primitive, whatever its prototype is.
+  if (prototype !== Object.prototype || Object.prototype.toString.call(value) !== "[object Object]")
+    return false;
+  for (const key in value) {
+    // A getter would run twice, and could return something else the second time.
+    if (key === "$" || key === "__proto__" || lookUpGetter.call(value, key) !== undefined) return false;
+    if (!needsNoTags((value as Fields)[key], visited, levels - 1)) return false;
+  }
+  return true;
 }

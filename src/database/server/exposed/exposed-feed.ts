@@ -1,8 +1,12 @@
 // The change feed as remote callers see it: only the rows of listed tables, and only the inputs and results of listed commands.
 
+import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import type { DatabaseChangesRequest } from "../../../gen/raftnode/database_pb.js";
-import { FailureDetail_Kind } from "../../../gen/raftnode/database_pb.js";
+import {
+  type DatabaseChangesRequest,
+  type DatabaseChangesResponseSchema,
+  FailureDetail_Kind,
+} from "../../../gen/raftnode/database_pb.js";
 import { ChangesCompacted, predatesDatabase } from "../../../protocol/command-errors.js";
 import type { FolderRecords } from "../../../protocol/folder-records.js";
 import type { LogIndex, NodeId } from "../../../raft/core/types.js";
@@ -23,7 +27,8 @@ import type { Exposure } from "./exposure.js";
 import { historyIdOf, isSameHistory } from "./history-id.js";
 import { recheck } from "./recheck.js";
 import { compacted, notExposed, toValue } from "./remote-output.js";
-import { type FeedResponse, SharedResponses } from "./shared-responses.js";
+
+const MAX_RESPONSES = 1_000;
 
 /** A change of any release. */
 interface AnyChange {
@@ -208,4 +213,23 @@ function encoded(change: VisibleChange, asText: boolean): FeedResponse {
 
 function definedFields(object: object): object {
   return Object.fromEntries(Object.entries(object).filter(([, value]) => value !== undefined));
+}
+
+export type FeedResponse = MessageInitShape<typeof DatabaseChangesResponseSchema>;
+
+/** Lets the feeds of a replica share the response for a change. Encoding it is most of a feed's work. */
+export class SharedResponses {
+  /** The oldest comes first. The references are weak, so a response takes memory only until the next full collection. */
+  readonly #recent = new Map<string, WeakRef<FeedResponse>>();
+
+  /** @param key identifies the change, and everything in a request that affects the response */
+  get(key: string, encode: () => FeedResponse): FeedResponse {
+    const known = this.#recent.get(key)?.deref();
+    if (known !== undefined) return known;
+    const response = encode();
+    this.#recent.set(key, new WeakRef(response));
+    const [oldest = key] = this.#recent.keys();
+    if (this.#recent.size > MAX_RESPONSES) this.#recent.delete(oldest);
+    return response;
+  }
 }

@@ -3,6 +3,7 @@
 import {
   type DatabaseStatus,
   type DatabaseTaskStatus,
+  type LeaseFailuresStatus,
   mergeTasks,
   type SlowHandlerStatus,
   TASK_STATES,
@@ -16,9 +17,9 @@ import { summaryOf } from "../../../util/visible-text.js";
 import type { Database } from "../../engine/database.js";
 import { backfillStatuses, indexStatuses } from "../../engine/status.js";
 import type { Machine } from "../../machine.js";
+import { rowName } from "../../tables/key-text.js";
 import type { TypedStateMachine } from "../../typed-state-machine.js";
-import { leaseFailuresOf, writeLeaseMetrics } from "./lease-report.js";
-import { ViewMetrics } from "./view-metrics.js";
+import type { LoadCause, OpenViews } from "../../views/open-views.js";
 
 const MAX_TASKS = 32;
 const MAX_SLOW_HANDLERS = 8;
@@ -153,4 +154,70 @@ function shown(tasks: readonly DatabaseTaskStatus[]): DatabaseTaskStatus[] {
       failure: failure && { ...failure, table: summaryOf(failure.table), row: summaryOf(failure.row) },
     })),
   );
+}
+
+type Replicas = readonly { readonly groupId: GroupId; readonly database: Database }[];
+
+/**
+ * Only a leader counts leases.
+ * @param expiriesOfClosed the expiries of the replicas that have been closed
+ */
+function writeLeaseMetrics(text: PrometheusText, replicas: Replicas, expiriesOfClosed: number): void {
+  if (replicas.every(({ database }) => database.schema.leases === undefined)) return;
+  const leases = sum(replicas, ({ countdowns }) => countdowns?.size ?? 0);
+  const expiries = sum(replicas, ({ expiredLeases }) => expiredLeases) + expiriesOfClosed;
+  text.gauge("database_leases", "Leases in the groups that this node leads.", leases);
+  text.counter(
+    "database_lease_expiries_total",
+    "Leases that have expired while this node was the leader.",
+    expiries,
+  );
+}
+
+function leaseFailuresOf(replicas: Replicas): LeaseFailuresStatus | undefined {
+  const count = sum(replicas, ({ countdowns }) => countdowns?.failures.size ?? 0);
+  for (const { groupId, database } of replicas) {
+    const [first] = database.countdowns?.failures.values() ?? [];
+    if (first === undefined) continue;
+    const { table, recordKey, error } = first;
+    return { count, groupId, table, row: summaryOf(rowName(table, recordKey)), error: summaryOf(error) };
+  }
+  return undefined;
+}
+
+function sum(replicas: Replicas, of: (database: Database) => number): number {
+  return replicas.reduce((total, { database }) => total + of(database), 0);
+}
+
+/** The metrics of the views of all databases in a process. */
+class ViewMetrics {
+  readonly #replicas = new Set<OpenViews>();
+  readonly #loads: Record<LoadCause, number> = { opening: 0, snapshot: 0, backlog: 0 };
+
+  add(views: OpenViews): Cancel {
+    this.#replicas.add(views);
+    views.onLoad = (cause) => {
+      this.#loads[cause] += 1;
+    };
+    return () => this.#replicas.delete(views);
+  }
+
+  write(text: PrometheusText): void {
+    const sum = (of: (views: OpenViews) => number): number =>
+      [...this.#replicas].reduce((total, views) => total + of(views), 0);
+    text.gauge(
+      "database_views",
+      "Open views, local and remote.",
+      sum(({ readers }) => readers.size),
+    );
+    text.gauge(
+      "database_view_backlog_bytes",
+      "How far the slowest reader of a view is behind, summed over the groups.",
+      sum(({ backlogBytes }) => backlogBytes),
+    );
+    for (const [cause, count] of Object.entries(this.#loads))
+      text.counter("database_view_loads_total", "Loads of views that have begun, by cause.", count, {
+        cause,
+      });
+  }
 }

@@ -11,13 +11,14 @@ import type { Clock } from "../../../util/clock.js";
 import type { NodeId } from "../../core/types.js";
 import type { Outcome } from "../carriers/carrier.js";
 import { isUnknownGroup } from "../group-routing.js";
-import { BufferPool } from "../wire/buffer-pool.js";
 import { encodeEnvelope, envelopeBytesBound } from "../wire/envelope.js";
 import { messageBytesBound } from "../wire/message-size.js";
 import { isRemovedError, isWrongParty } from "./admission.js";
 import type { Channel } from "./envelope-channel.js";
 import type { FailureLog } from "./failure-log.js";
 import { type GroupBatch, isHeartbeat, type SendingGroup } from "./group-queues.js";
+
+const MIN_BYTES = 64 * 1024;
 
 export interface DeliveriesOptions {
   readonly to: NodeId;
@@ -151,4 +152,27 @@ function countMessages(parts: readonly SentPart[]): number {
   let count = 0;
   for (const { messages } of parts) count += messages;
   return count;
+}
+
+/**
+ * Reuses the buffer of consecutive large envelopes. V8 collects memory outside its heap late, so with a new buffer for each, a leader
+ * that catches up a peer would grow by tens of megabytes.
+ */
+export class BufferPool {
+  #spare: Buffer | undefined;
+
+  /** Returns an uninitialized buffer of at least this size. */
+  take(bytes: number): Buffer {
+    const spare = this.#spare;
+    // A small request is rarely followed by a large one.
+    this.#spare = undefined;
+    if (bytes < MIN_BYTES) return Buffer.allocUnsafe(bytes);
+    if (spare !== undefined && spare.length >= bytes) return spare;
+    return Buffer.allocUnsafeSlow(Math.ceil(bytes / MIN_BYTES) * MIN_BYTES);
+  }
+
+  /** Returns a buffer to the pool. */
+  release(memory: Buffer): void {
+    if (memory.length >= MIN_BYTES) this.#spare = memory;
+  }
 }

@@ -10,10 +10,10 @@ import type { Clock } from "../../../util/clock.js";
 import type { Logger } from "../../../util/logger.js";
 import type { NodeId } from "../../core/types.js";
 import { PeerLink } from "../carriers/peer-link.js";
+import { IDENTITY_HEADER, identityHeaders, type PeerIdentity, TO_HEADER } from "../headers.js";
 import type { TransportLimits } from "../limits.js";
 import type { ProcessLiveness } from "../liveness/process-liveness.js";
 import { identityOfRejecter } from "./admission.js";
-import { CallHeaders, type CallHeadersOptions } from "./call-headers.js";
 import type { PeerContact } from "./deliveries.js";
 import { EnvelopeChannel } from "./envelope-channel.js";
 import { FailureLog } from "./failure-log.js";
@@ -111,4 +111,35 @@ export class PeerConnector {
       ...options,
     });
   }
+}
+
+interface CallHeadersOptions extends PeerIdentity {
+  /** Both are called for every envelope and call. */
+  readonly authorization?: (() => string | undefined) | undefined;
+  readonly identityHeader?: (() => string) | undefined;
+}
+
+/** The headers of every call to a peer: this node's identity and its credentials. */
+export class CallHeaders {
+  readonly #options: CallHeadersOptions;
+  #headers: Readonly<Record<string, string>>;
+
+  constructor(options: CallHeadersOptions, to: NodeId) {
+    this.#options = options;
+    this.#headers = { ...identityHeaders(options), [TO_HEADER]: to.toString() };
+  }
+
+  /** Returns the same object while the headers are unchanged, so that a stream can stay open. */
+  readonly now = (): Readonly<Record<string, string>> => {
+    const identity = this.#options.identityHeader?.();
+    if (identity !== undefined && identity !== this.#headers[IDENTITY_HEADER]) {
+      this.#headers = { ...this.#headers, [IDENTITY_HEADER]: identity };
+    }
+    const authorization = this.#options.authorization?.();
+    if (authorization !== this.#headers["authorization"]) {
+      const { authorization: _, ...others } = this.#headers;
+      this.#headers = authorization === undefined ? others : { ...others, authorization };
+    }
+    return this.#headers;
+  };
 }

@@ -1,14 +1,17 @@
 // Tracks whether a restarted process has caught up in all its groups, including those that were created while it was down. A
 // rolling restart must not stop the next process before then.
 
+import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { RaftHostService } from "../../../gen/raftnode/host_pb.js";
 import type { GroupId } from "../../../raft/core/types.js";
 import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
 import type { GroupQueue } from "../../../raft/shared/group-queue.js";
 import type { Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
+import type { HostProcess } from "../../process/host-process.js";
+import type { MemberList } from "../../process/node-options.js";
 import { CatchUp } from "../../services/monitoring/readiness.js";
-import type { ExpectedGroups } from "./expected-groups.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
 /** How long to wait for groups from which no leader is heard, once others have stopped arriving. They may never get one. */
@@ -17,6 +20,7 @@ const LEADER_GRACE_MS = 10_000;
 const MAX_WAIT_MS = 500;
 /** How long the other processes' response is used. It lists all their groups, which is too much for every probe. */
 const EXPECTED_FOR_MS = 5_000;
+const CALL = { timeoutMs: 2_000 };
 
 export class GroupsCatchUp<M extends StateMachine> {
   #isDone = false;
@@ -111,4 +115,37 @@ export class GroupsCatchUp<M extends StateMachine> {
 
 function hasLeader({ leaderId }: RaftNode): boolean {
   return leaderId !== undefined;
+}
+
+/** Asks the other processes which groups have this one as a member. Its own folder lacks those that were created while it was down. */
+interface ExpectedGroups {
+  readonly ids: ReadonlySet<GroupId>;
+  /** False if a process that is alive has not responded. */
+  readonly isComplete: boolean;
+}
+
+/** Never rejects. Leaves out the groups whose replica was deleted here, because it does not return by itself. */
+export async function askForExpectedGroups(host: HostProcess, peers: MemberList): Promise<ExpectedGroups> {
+  const { dialer, logs, network, options } = host;
+  const ids = new Set<GroupId>();
+  const ask = async ({ id: peer, address }: MemberList[number]): Promise<boolean> => {
+    try {
+      const client = createClient(RaftHostService, dialer.dial(address));
+      let fromId = 0n;
+      do {
+        const { groups, nextId } = await client.groups({ fromId }, CALL);
+        for (const { id, processId, voters, learners } of groups) {
+          const isMember = processId === peer && [...voters, ...learners].includes(options.id);
+          if (isMember && !logs.isRemoved(id)) ids.add(id);
+        }
+        fromId = nextId > fromId ? nextId : 0n;
+      } while (fromId !== 0n);
+      return true;
+    } catch (error) {
+      const hasOneGroup = ConnectError.from(error).code === Code.Unimplemented;
+      return hasOneGroup || !network.transport.liveness.isAlive(peer);
+    }
+  };
+  const results = await Promise.all(peers.map(ask));
+  return { ids, isComplete: results.every(Boolean) };
 }

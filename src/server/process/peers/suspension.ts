@@ -3,13 +3,20 @@
 // knows better overrules it, also across restarts.
 
 import { join } from "node:path";
-import { formatRecords, parseRecords, type Report } from "../../../protocol/folder-records.js";
+import {
+  areDifferentClusters,
+  disputedNodes,
+  formatRecords,
+  hasSeenElection,
+  parseRecords,
+  type Report,
+  shareFolder,
+} from "../../../protocol/folder-records.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
 import type { Clock } from "../../../util/clock.js";
 import type { Logger } from "../../../util/logger.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
-import { overrules } from "./disputes.js";
 
 export interface SuspensionOptions {
   /** The log's folder. */
@@ -100,4 +107,40 @@ export class Suspension {
         "replace it. If that peer is out of date or belongs to another cluster, the leader ends the suspension",
     );
   }
+}
+
+/**
+ * - `sender`: the receiver knows the sender with another folder.
+ * - `receiver`: the sender knows the receiver with another folder, and may be right.
+ * - `cluster`: they belong to different clusters.
+ */
+type Dispute = "sender" | "receiver" | "cluster";
+
+/** Returns undefined if the records agree, or differ only because one side is out of date. */
+export function disputeBetween(receiver: Report, sender: Report): Dispute | undefined {
+  const disputed = disputedNodes(receiver.folders, sender.folders);
+  const areStrangers = areDifferentClusters(receiver.folders, sender.folders);
+  // A newer membership of the same cluster may have given the id of a removed node to the sender.
+  if (disputed.includes(sender.from) && (areStrangers || sender.asOf <= receiver.asOf)) return "sender";
+  if (disputed.includes(receiver.from)) {
+    if (!overrules(receiver, sender, receiver.from)) return "receiver";
+    return areStrangers ? "cluster" : undefined;
+  }
+  // A member that starts late may have met only a node that has lost its folder.
+  return areStrangers && hasSeenElection(receiver) && hasSeenElection(sender) ? "cluster" : undefined;
+}
+
+/**
+ * Decides who is at fault when two nodes know different folders for one node id. See the table in docs/internals/decisions/0016.
+ *
+ * Whether a witness knows better than a report about `node`. A newer membership may have given the id to a new node. A cluster that
+ * has other folders than the report names is a different one, unless it has never held an election: several nodes may have lost
+ * their folders together.
+ */
+function overrules(witness: Report, report: Report, node: NodeId): boolean {
+  if (witness.asOf > report.asOf) return true;
+  const isOtherCluster =
+    !shareFolder(witness.folders, report.folders) &&
+    disputedNodes(witness.folders, report.folders).some((id) => id !== node);
+  return isOtherCluster && hasSeenElection(witness);
 }

@@ -19,10 +19,9 @@ import { explainStateFailure } from "../../../raft/runtime/health/state-failure.
 import { type Failure, isKnownReason, outcomeOfAttempt, REASONS } from "../../../raft/runtime/outcomes.js";
 import type { Clock } from "../../../util/clock.js";
 import type { Logger } from "../../../util/logger.js";
-import { isForwarded } from "./forwarding.js";
+import { givenRequestId, isForwarded, newRequestId, REQUEST_ID_HEADER } from "./forwarding.js";
 import { markAsHandlerError, withoutMark } from "./handler-errors.js";
 import { lazyContextOf } from "./lazy-call-context.js";
-import { givenRequestId, newRequestId, REQUEST_ID_HEADER } from "./request-id.js";
 
 export interface RpcServer {
   readonly node: LeaderView;

@@ -1,18 +1,23 @@
 // Walks through the steps of a transaction before anything is written, to measure its result and what it reads. Each step sees
 // the writes of the earlier ones, as it will when it is executed. Pure.
 
+import type { KvRecord } from "../../../gen/records/store_pb.js";
+import { type Bounds, binaryString } from "../../../util/rows.js";
+import { SortedRows } from "../../../util/sorted-rows.js";
 import type { Work } from "../../../util/work.js";
-import { keyLength } from "../kv-key.js";
+import { binaryKey, keyLength, keyOfBinary } from "../kv-key.js";
 import { type KeySpan, singleSpan } from "../kv-key-range.js";
 import { MAX_CUT_RESULT_BYTES } from "../kv-limits.js";
-import type { KeyRecord } from "../kv-record.js";
+import { type KeyRecord, recordAfterPut } from "../kv-record.js";
 import { type RangeQuery, readEntries } from "../ranges/kv-range.js";
 import type { ScanOptions } from "../tables/kv-reader.js";
+import { KeyIntervals } from "./key-intervals.js";
 import { type Deletion, DeletionBudget, returnedBytes } from "./kv-delete-range.js";
-import type { Refusal, ResultLimit, Step } from "./kv-operations.js";
+import { type Put, type Refusal, type ResultLimit, type Step, writtenBy } from "./kv-operations.js";
 import { hasLongBound, type ReadBudget } from "./kv-read-budget.js";
-import { StagedWrites } from "./kv-staged-writes.js";
 import type { KvView } from "./kv-view.js";
+
+const PUTS_PER_PAGE = 64;
 
 /** Writes are not measured: a transaction changes each key at most twice. @throws ReadBudgetExceeded */
 export function* refusalOfDryRun(
@@ -138,6 +143,90 @@ class DryRun {
       }
       this.budget.charge(entry);
       if (!entry.isDeleted && !visit(entry)) return;
+    }
+  }
+}
+
+interface StagedEntry extends KeyRecord {
+  /** A scan of the store still passes over such an entry, so it has a cost. */
+  readonly isDeleted: boolean;
+}
+
+interface StagedPut {
+  /** In the form of `binaryKey`. */
+  readonly key: string;
+  readonly put: Put;
+}
+
+/**
+ * Shows the store as a transaction's writes would leave it, without changing it. Its memory follows the size of the request: it keeps
+ * puts and deleted spans, and no records. Relies on the validation of transactions: no key is put twice, or after its deletion.
+ */
+class StagedWrites {
+  readonly #puts = new SortedRows<StagedPut>();
+  readonly #deleted = new KeyIntervals();
+
+  constructor(private readonly view: Pick<KvView, "reader" | "revision">) {}
+
+  put(put: Put): void {
+    this.#puts.insert({ key: binaryKey(put.key), put });
+  }
+
+  delete(span: KeySpan): void {
+    this.#deleted.add(span);
+  }
+
+  /** Yields the entries of a span in key order, and undefined wherever the caller may pause. */
+  *entries(span: KeySpan, options: ScanOptions = {}): Generator<StagedEntry | undefined> {
+    const { reverse = false } = options;
+    const puts = this.#putsWithin({
+      start: binaryString(span.start),
+      end: span.end && binaryString(span.end),
+      reverse,
+    });
+    let next = puts.next().value;
+    for (const chunk of this.view.reader.scanBinary(span, options)) {
+      for (const { key, record } of chunk) {
+        for (; next !== undefined && (reverse ? next.key > key : next.key < key); next = puts.next().value)
+          yield this.#entry(next.key, this.#recordOf(next.put, undefined));
+        const put = next?.key === key ? next.put : undefined;
+        if (put !== undefined) next = puts.next().value;
+        yield this.#entry(key, put === undefined ? record : this.#recordOf(put, record));
+      }
+      yield;
+    }
+    for (; next !== undefined; next = puts.next().value)
+      yield this.#entry(next.key, this.#recordOf(next.put, undefined));
+  }
+
+  /** See `KvReader.scan`. */
+  *scan(span: KeySpan, options?: ScanOptions): Generator<readonly KeyRecord[]> {
+    let chunk: KeyRecord[] = [];
+    for (const entry of this.entries(span, options)) {
+      if (entry === undefined) {
+        yield chunk;
+        chunk = [];
+      } else if (!entry.isDeleted) chunk.push(entry);
+    }
+    yield chunk;
+  }
+
+  #entry(binary: string, record: KvRecord): StagedEntry {
+    return { key: keyOfBinary(binary), record, isDeleted: this.#deleted.has(binary) };
+  }
+
+  #recordOf(put: Put, previous: KvRecord | undefined): KvRecord {
+    const { value, leaseId } = writtenBy(put, previous);
+    return recordAfterPut(previous, value, leaseId, this.view.revision + 1n);
+  }
+
+  *#putsWithin(bounds: Bounds): Generator<StagedPut, undefined> {
+    for (let rest = bounds; ;) {
+      const page = this.#puts.first(rest, PUTS_PER_PAGE);
+      yield* page;
+      const last = page[PUTS_PER_PAGE - 1];
+      if (last === undefined) return;
+      rest = rest.reverse === true ? { ...rest, end: last.key } : { ...rest, start: `${last.key}\0` };
     }
   }
 }

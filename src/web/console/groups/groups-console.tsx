@@ -1,23 +1,35 @@
 // The console for processes that host many groups. The interface calls these processes nodes.
 
+import type { CallOptions } from "@connectrpc/connect";
+import { useState } from "preact/hooks";
+import { checkGroups } from "../../../admin/diagnosis/check-groups.js";
+import { checkPlacement, isComplete, isInProgress } from "../../../admin/diagnosis/check-placement.js";
 import { tasksOfProcesses } from "../../../admin/diagnosis/database-tasks.js";
+import type { Finding } from "../../../admin/diagnosis/finding.js";
+import { withoutLate } from "../../../admin/diagnosis/group-view.js";
+import type { GroupReport, ProcessesResponse } from "../../../gen/raftnode/host_pb.js";
+import { deletedGroups, replicaCount } from "../../../protocol/host-reports.js";
 import { host } from "../calls.js";
+import { Findings } from "../cluster/findings.js";
 import type { ConsoleProps } from "../cluster-console.js";
 import { Frame, type Page } from "../frame.js";
 import { ClosedPage } from "../parts/closed-page.js";
 import { DatabaseTasks } from "../parts/database-tasks.js";
+import { count } from "../parts/format.js";
 import { parseId } from "../parts/ids.js";
 import { LostNode } from "../parts/lost-node.js";
 import { usePolled } from "../parts/use-polled.js";
-import { useRoute } from "../router.js";
-import { GroupFindings } from "./group-findings.js";
+import { linkTo, useRoute } from "../router.js";
 import { GroupPage } from "./group-page.js";
-import { GroupSearch } from "./group-search.js";
 import { NodeCounts } from "./node-counts.js";
-import { OperationProgress } from "./operation-progress.js";
 import { UnhealthyGroups } from "./unhealthy-groups.js";
 
 const GROUPS: Page = { path: "groups", name: "Groups", isOpen: ({ seesCluster }) => seesCluster };
+/** The check lists all groups, so it runs less often the more there are. */
+const PAUSE_MS = 1_000;
+const GROUPS_PER_PAUSE = 100;
+const MAX_PAUSE_MS = 10_000;
+const MAX_PAGES = 20;
 
 export function GroupsConsole(session: ConsoleProps) {
   const isOpen = GROUPS.isOpen(session.rights);
@@ -61,4 +73,101 @@ export function GroupsConsole(session: ConsoleProps) {
       )}
     </Frame>
   );
+}
+
+/**
+ * Finds a group by its id.
+ * @param shown the id of the group on display, or an empty string if there is none
+ */
+function GroupSearch({ shown }: { readonly shown: string }) {
+  const [text, setText] = useState(shown);
+  const isValid = parseId(text.trim()) !== undefined;
+  const submit = (event: Event) => {
+    event.preventDefault();
+    location.hash = linkTo("groups", text.trim());
+  };
+  return (
+    <form class="group-search" onSubmit={submit}>
+      <input
+        type="search"
+        inputMode="numeric"
+        placeholder="Group ID"
+        aria-label="Group ID"
+        value={text}
+        onInput={(event) => setText(event.currentTarget.value)}
+      />
+      <button type="submit" disabled={!isValid}>
+        Show
+      </button>
+      {!isValid && text.trim() !== "" && (
+        <span class="bad-text">A group ID is a whole number below 2⁶⁴.</span>
+      )}
+      {shown !== "" && <a href={linkTo("groups")}>All groups</a>}
+    </form>
+  );
+}
+
+/** The progress of an operation on whole nodes, wherever it was started. Nothing is shown once it is complete. */
+function OperationProgress({ response: { directory, processes } }: { readonly response: ProcessesResponse }) {
+  const operation = directory?.operation;
+  if (operation === undefined || isComplete(operation)) return null;
+  const { command, changed, total } = operation;
+  const isRunning = isInProgress(operation, processes);
+  return (
+    <section class="panel operation">
+      <p>
+        <code>raft-node {command}</code>{" "}
+        {isRunning ? "is in progress" : <strong class="warning-text">has stopped</strong>}: {count(changed)}{" "}
+        of {count(total)} groups changed.{isRunning ? "" : " Run it again to resume."}
+      </p>
+      <progress aria-label="Groups changed" value={changed} max={total} />
+    </section>
+  );
+}
+
+interface Diagnosis {
+  readonly findings: readonly Finding[];
+  /** The first group that was not checked, or 0 if all were. */
+  readonly nextId: bigint;
+}
+
+/** The findings of `raft-node doctor` for nodes with many groups. */
+export function GroupFindings({ nodes: { processes } }: { readonly nodes: ProcessesResponse }) {
+  const mostGroups = Math.max(1, ...processes.map(replicaCount));
+  const pauseMs = Math.min(Math.ceil(mostGroups / GROUPS_PER_PAUSE) * PAUSE_MS, MAX_PAUSE_MS);
+  // A change of these starts the check anew. They must change rarely, unlike the leaders, or a long check would never end.
+  const health = processes.map(({ id, groups }) =>
+    groups === undefined ? id : [id, groups.failed > 0, groups.opening > 0],
+  );
+  const { response, problem } = usePolled(diagnose, [health.join(), pauseMs], { pauseMs });
+  if (problem !== undefined) return <p class="notice">The groups could not be checked. {problem}</p>;
+  if (response === undefined) return null;
+  return (
+    <>
+      <Findings findings={response.findings} />
+      {response.nextId !== 0n && (
+        <p class="hint">
+          This covers the groups below {`${response.nextId}`}. <code>raft-node doctor</code> checks all.
+        </p>
+      )}
+    </>
+  );
+}
+
+/** Queries the nodes along with their groups. Beside an older list of groups, a node that has returned would seem to have lost its data. */
+async function diagnose(call: CallOptions): Promise<Diagnosis> {
+  const { processes, directory } = await host.processes({}, call);
+  // A node that has just returned may still have a replica of a deleted group.
+  const deleted = deletedGroups(directory?.deletions);
+  const groups: GroupReport[] = [];
+  const late = new Set<bigint>();
+  let nextId = 0n;
+  for (let pages = 0; pages < MAX_PAGES && (pages === 0 || nextId !== 0n); pages += 1) {
+    const page = await host.groups({ fromId: nextId, allProcesses: true }, call);
+    groups.push(...page.groups.filter(({ id }) => !deleted.has(id)));
+    for (const id of page.silentProcesses) late.add(id);
+    nextId = page.nextId;
+  }
+  const facts = { processes: processes.map((report) => withoutLate(report, late)), groups, directory };
+  return { findings: [...checkGroups(facts), ...checkPlacement(facts)], nextId };
 }

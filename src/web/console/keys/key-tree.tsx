@@ -5,10 +5,9 @@ import { revealOnMount } from "../parts/focus.js";
 import { type Loaded, useLoaded } from "../parts/use-loaded.js";
 import { pause } from "../parts/use-polled.js";
 import { linkTo } from "../router.js";
-import { visibleName } from "./key-names.js";
-import { LevelLoader } from "./level-loader.js";
-import { type Level, ROWS_PER_PAGE, type Row, rowOf } from "./listing.js";
-import type { KeysListener } from "./use-changes.js";
+import { sortsBefore, visibleName } from "./key-names.js";
+import { type Level, listLevel, peek, ROWS_PER_PAGE, type Row, rowOf } from "./listing.js";
+import type { KeysChange, KeysListener } from "./use-changes.js";
 
 /** Collects the changes of a busy store between two loads of a level. */
 const RELOAD_PAUSE_MS = 500;
@@ -130,4 +129,59 @@ function Folder({ name, branch }: { readonly name: string; readonly branch: Bran
       {isOpen && <Branch {...branch} prefix={name} />}
     </li>
   );
+}
+
+/** Loads one level of the tree. Listing it can take a request for each folder, so rows are kept until a change affects them. */
+class LevelLoader {
+  #level: Level | undefined;
+  /** The rows in which keys were created or deleted since the last load began. */
+  readonly #changed = new Set<string>();
+  #missedUpTo = 0n;
+
+  /** @param start the first key of the level */
+  constructor(
+    private readonly prefix: string,
+    private readonly start: string,
+  ) {}
+
+  /** Records a change for the next load, and returns whether it can affect this level. */
+  note({ keys, missedUpTo }: Omit<KeysChange, "deleted">): boolean {
+    const own = keys.filter((key) => key.startsWith(this.prefix));
+    for (const key of own) this.#changed.add(rowOf(key, this.prefix).name);
+    this.#missedUpTo = missedUpTo ?? this.#missedUpTo;
+    return own.length > 0 || missedUpTo !== undefined;
+  }
+
+  async load(maxRows: number, signal: AbortSignal): Promise<Level> {
+    const [known, changed] = [this.#level, [...this.#changed]];
+    // If this load fails, the next one lists everything.
+    this.#level = undefined;
+    this.#changed.clear();
+    const isCurrent =
+      known !== undefined &&
+      known.revision >= this.#missedUpTo &&
+      (await this.#keeps(known, changed, signal));
+    const level = isCurrent
+      ? await this.#extend(known, maxRows, signal)
+      : await listLevel(this.prefix, this.start, signal, maxRows);
+    signal.throwIfAborted();
+    this.#level = level;
+    return level;
+  }
+
+  /** Returns true if all changes are beyond the listed rows, or within listed folders that still exist. */
+  async #keeps({ rows, next }: Level, names: readonly string[], signal: AbortSignal): Promise<boolean> {
+    const changed = names.filter((name) => next === undefined || !sortsBefore(next, name));
+    const folders = new Set(rows.flatMap(({ kind, name }) => (kind === "folder" ? name : [])));
+    if (!changed.every((name) => folders.has(name))) return false;
+    for (const name of changed) if ((await peek(name, signal)).isEmpty) return false;
+    return true;
+  }
+
+  async #extend(known: Level, maxRows: number, signal: AbortSignal): Promise<Level> {
+    const missing = maxRows - known.rows.length;
+    if (known.next === undefined || missing <= 0) return known;
+    const { rows, next } = await listLevel(this.prefix, known.next, signal, missing);
+    return { ...known, rows: [...known.rows, ...rows], next };
+  }
 }

@@ -1,8 +1,9 @@
 // Shows one key: its value, metadata, history and actions.
 
+import { Code, ConnectError } from "@connectrpc/connect";
 import { useEffect, useState } from "preact/hooks";
 import { ReadConsistency } from "../../../gen/raftnode/common_pb.js";
-import type { GetResponse } from "../../../gen/raftnode/kv_pb.js";
+import type { GetResponse, KeyValue } from "../../../gen/raftnode/kv_pb.js";
 import { isOutcomeUnknown, kv, messageOfWrite } from "../calls.js";
 import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { download } from "../parts/download.js";
@@ -11,15 +12,17 @@ import { bytes, count } from "../parts/format.js";
 import { useLoaded } from "../parts/use-loaded.js";
 import { usePolled } from "../parts/use-polled.js";
 import { draftOf, type SeenEntry } from "./drafts.js";
-import { KeyChanges } from "./key-changes.js";
 import { KeyEditor } from "./key-editor.js";
 import { visibleName } from "./key-names.js";
 import { leaderHasResponded, readFresh } from "./read-fresh.js";
 import { UnknownOutcome } from "./unknown-outcome.js";
-import { editableOf, textOf } from "./value-forms.js";
-import { ValueView } from "./value-view.js";
+import { editableOf, formsOf, preview, shown, textOf, truncated, type ValueForm } from "./value-forms.js";
 
 const LARGEST_EDITED_BYTES = 256 * 1024;
+/** Showing more would slow the browser down. */
+const SHOWN_BYTES = 64 * 1024;
+const NAMES: Readonly<Record<ValueForm, string>> = { text: "Text", json: "JSON", bytes: "Bytes" };
+const MAX_CHANGES = 10;
 
 export interface KeyViewProps {
   readonly name: string;
@@ -221,5 +224,84 @@ function fileNameOf(key: string): string {
       .split("/")
       .at(-1)
       ?.replaceAll(/[^\w.-]+/g, "_") || "value"
+  );
+}
+
+/** Displays a value. It is always rendered as text, whatever it contains. */
+function ValueView({ value }: { readonly value: Uint8Array }) {
+  const [chosen, setChosen] = useState<ValueForm>();
+  const part = truncated(value, SHOWN_BYTES);
+  const forms = formsOf(part);
+  const form = forms.find((fitting) => fitting === chosen) ?? forms[0] ?? "bytes";
+  if (value.length === 0) return <p class="muted">The value is empty.</p>;
+  return (
+    <div class="value">
+      {forms.length > 1 && (
+        <fieldset class="choice">
+          <legend class="visually-hidden">Show the value as</legend>
+          {forms.map((each) => (
+            <label key={each}>
+              <input type="radio" name="form" checked={each === form} onChange={() => setChosen(each)} />
+              {NAMES[each]}
+            </label>
+          ))}
+        </fieldset>
+      )}
+      <pre class={form === "bytes" ? "dump" : undefined}>{shown(part, form)}</pre>
+      {part.length < value.length && (
+        <p class="hint">
+          These are the first {bytes(part.length)} of {bytes(value.length)}.
+        </p>
+      )}
+    </div>
+  );
+}
+
+interface Changes {
+  readonly entries: readonly KeyValue[];
+  /** Explains why the list ends here. */
+  readonly end: string;
+}
+
+/** Walks back through a key's history. Each earlier value is read at the revision just before the later one was written. */
+async function changesBefore(key: string, modRevision: bigint, signal: AbortSignal): Promise<Changes> {
+  const entries: KeyValue[] = [];
+  const range = { range: { case: "key", value: key } } as const;
+  try {
+    for (let revision = modRevision; entries.length < MAX_CHANGES;) {
+      const page = await readFresh((consistency, timeoutMs) =>
+        kv.range({ range, revision, consistency }, { signal, timeoutMs }),
+      );
+      const [entry] = page.entries;
+      if (entry === undefined) return { entries, end: "Before that, the key did not exist." };
+      entries.push(entry);
+      revision = entry.modRevision - 1n;
+      if (revision === 0n) return { entries, end: "Before that, the store was empty." };
+    }
+  } catch (error) {
+    if (ConnectError.from(error).code !== Code.OutOfRange) throw error;
+    return { entries, end: "Earlier revisions are compacted." };
+  }
+  return { entries, end: `These are the last ${MAX_CHANGES}.` };
+}
+
+/** Shows the earlier values of a key, as far back as the store's history goes. */
+function KeyChanges({ name, modRevision }: { readonly name: string; readonly modRevision: bigint }) {
+  const changes = useLoaded((signal) => changesBefore(name, modRevision, signal), [name, modRevision]);
+  if (changes.kind === "failed") return <p class="bad-text">{changes.why}</p>;
+  if (changes.value === undefined) return <p class="muted">Loading …</p>;
+  const { entries, end } = changes.value;
+  return (
+    <>
+      <ol class="changes">
+        {entries.map(({ modRevision: revision, value }) => (
+          <li key={`${revision}`}>
+            <span class="muted">revision {count(revision)}</span>
+            <code>{preview(value)}</code>
+          </li>
+        ))}
+      </ol>
+      <p class="hint">{end}</p>
+    </>
   );
 }

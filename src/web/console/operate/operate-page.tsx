@@ -3,9 +3,10 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { Member } from "../../../gen/raftnode/metrics_pb.js";
+import { admin, messageOfWrite } from "../calls.js";
 import { type ClusterState, leaderOf, membersOf } from "../cluster/reports.js";
 import { withMembers } from "../parts/format.js";
-import { LogLevel } from "./log-level.js";
+import { useLoaded } from "../parts/use-loaded.js";
 import { AddDialog, PromoteDialog, RemoveDialog, ReplaceDialog } from "./member-dialogs.js";
 import { BackupDialog, CompactDialog, TransferDialog } from "./node-dialogs.js";
 
@@ -194,5 +195,40 @@ function Task({ name, says, children }: TaskProps) {
       </div>
       {children}
     </div>
+  );
+}
+
+/** Shows and changes the log level of the node that served the page. */
+function LogLevel({ onDone }: { readonly onDone: (message: string) => void }) {
+  const [version, setVersion] = useState(0);
+  const [problem, setProblem] = useState<string>();
+  const known = useLoaded((signal) => admin.logLevel({}, { signal }), [version]);
+  if (known.kind === "failed") return <span class="muted">{known.why}</span>;
+  const change = async (level: string) => {
+    setProblem(undefined);
+    try {
+      await admin.logLevel({ level });
+      onDone(
+        `This node logs ${level === "configured" ? "at its configured level" : `at level ${level}`}, within a second.`,
+      );
+    } catch (error) {
+      setProblem(messageOfWrite(error));
+    }
+    setVersion(version + 1);
+  };
+  const { level, levels } = known.value ?? { level: "", levels: [] };
+  return (
+    <>
+      {problem !== undefined && <span class="bad-text">{problem}</span>}
+      <select
+        aria-label="Log level"
+        value={level}
+        onChange={(event) => void change(event.currentTarget.value)}
+      >
+        {levels.map((each) => (
+          <option key={each}>{each}</option>
+        ))}
+      </select>
+    </>
   );
 }

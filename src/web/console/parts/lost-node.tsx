@@ -6,12 +6,12 @@ import type { NodeReport } from "../../../gen/raftnode/metrics_pb.js";
 import { LOGIN_QUERY } from "../router.js";
 import { storedToken } from "../session.js";
 import { AsOf } from "./as-of.js";
-import { otherConsoles, type Reports, reachableConsoles } from "./other-consoles.js";
 import { pageHolds } from "./page-holds.js";
 import type { Polled } from "./use-polled.js";
 
 /** Several polls fit into this time, so that one failure does not move the page. */
 const PATIENCE_MS = 3_000;
+const LOOPBACK = /^(localhost|127\.[\d.]+|\[::1\])$/;
 
 export interface LostNodeProps {
   readonly polled: Polled<unknown>;
@@ -114,4 +114,47 @@ function responds(origin: string): Promise<boolean> {
 
 function samePageAt(origin: string, query = ""): string {
   return `${origin}/${query}${location.hash}`;
+}
+
+/** What the node that served the page has reported about all nodes. */
+interface Reports {
+  /** The id of that node. */
+  readonly id: bigint;
+  readonly nodes: readonly Pick<NodeReport, "id" | "metrics">[];
+}
+
+interface OtherConsole {
+  readonly id: bigint;
+  readonly origin: string;
+}
+
+/** Returns the consoles of the other nodes of this cluster that have responded. */
+function otherConsoles(reports: Reports): OtherConsole[] {
+  const clusterId = ownMetrics(reports)?.clusterId;
+  return reports.nodes.flatMap(({ id, metrics }) => {
+    const url = consoleUrl(metrics?.consoleOrigin);
+    const isOther = id !== reports.id && metrics?.clusterId === clusterId;
+    return isOther && url !== undefined ? [{ id, origin: url.origin }] : [];
+  });
+}
+
+/**
+ * Returns the consoles that this browser can be expected to reach. There are none if the page came through a proxy, a tunnel or a
+ * mapped port, because the nodes' own addresses may then lead anywhere.
+ */
+function reachableConsoles(reports: Reports, pageOrigin: string): OtherConsole[] {
+  const own = consoleUrl(ownMetrics(reports)?.consoleOrigin);
+  const page = new URL(pageOrigin);
+  if (own === undefined || own.protocol !== page.protocol || own.port !== page.port) return [];
+  const isLocal = LOOPBACK.test(own.hostname) && LOOPBACK.test(page.hostname);
+  if (!isLocal && (own.hostname !== page.hostname || !navigator.onLine)) return [];
+  return otherConsoles(reports).filter(({ origin }) => new URL(origin).protocol === page.protocol);
+}
+
+function ownMetrics({ id, nodes }: Reports): NodeReport["metrics"] {
+  return nodes.find((node) => node.id === id)?.metrics;
+}
+
+function consoleUrl(origin = ""): URL | undefined {
+  return /^https?:/.test(origin) && URL.canParse(origin) ? new URL(origin) : undefined;
 }

@@ -1,13 +1,51 @@
 // A dialog to choose a story, create a cluster or open a file.
 
-import { CHAPTERS } from "./chapters.js";
 import type { Playground } from "./controller.js";
 import { Dialog } from "./dialog.js";
 import { GoBack } from "./go-back.js";
-import { storyOf } from "./library.js";
-import { clearUrl, openNew, openStory } from "./open-story.js";
+import { clearUrl, openNew, openStory, storyOf } from "./open-story.js";
 
 const SIZES: readonly number[] = [3, 4, 5, 6, 7];
+/** The stories, grouped into chapters in reading order. */
+export const CHAPTERS: Readonly<Record<string, readonly string[]>> = {
+  "Begin here": ["first-steps", "split-network", "slow-disks"],
+  Elections: [
+    "election",
+    "split-vote",
+    "check-quorum",
+    "prevote-spares-the-leader",
+    "no-prevote-disturbs",
+    "stuck-candidate",
+    "priority",
+    "forget-leader",
+    "single-node",
+  ],
+  Writing: [
+    "replication",
+    "conflicting-suffix",
+    "probe-and-replicate",
+    "fast-rejection",
+    "flow-control",
+    "follower-forwards",
+    "forwarding-off",
+    "no-leader-no-proposal",
+    "uncommitted-limit",
+    "apply-budget",
+  ],
+  "Power cuts and slow disks": ["durable-before-acknowledged", "restart", "asynchronous-appends-aba"],
+  Reading: ["read-index", "early-read", "read-on-a-deposed-leader", "leader-lease", "lease-read"],
+  Members: [
+    "learner-joins",
+    "demoted-to-learner",
+    "one-change-at-a-time",
+    "joint-auto-leave",
+    "joint-explicit",
+    "joint-survives-leader-change",
+    "leader-removed",
+  ],
+  "Leadership transfer": ["leader-transfer", "leader-transfer-times-out"],
+  Snapshots: ["snapshot-for-a-lagging-peer", "snapshot-lost", "requested-snapshot"],
+};
 
 export function LibraryDialog({ playground, close }: { playground: Playground; close: () => void }) {
   const openFile = async (file: File | undefined): Promise<void> => {

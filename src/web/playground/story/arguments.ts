@@ -8,7 +8,6 @@ import {
   type NodeId,
 } from "../../../raft/core/index.js";
 import { type DatadrivenArg, writtenArg } from "./cases.js";
-import { randomIntOf } from "./random.js";
 
 const MAX_NUMBER = 1_000_000_000;
 /** Stories arrive in links from unknown authors, so no command may keep the browser busy for long. */
@@ -189,4 +188,18 @@ export function changeOf(command: Arguments): ConfChangeV2 {
   const transition = TRANSITIONS[command.value("transition") ?? "auto"];
   if (transition === undefined) throw new Error("transition must be auto, implicit or explicit");
   return { $typeName: "eraftpb.ConfChangeV2", transition, changes, context: new Uint8Array(0) };
+}
+
+/**
+ * Seeded random numbers, so that a story plays the same way every time. Returns a generator of uniform integers in `[min, max)`, based
+ * on mulberry32.
+ */
+export function randomIntOf(seed: number): (min: number, max: number) => number {
+  let state = seed | 0;
+  return (min, max) => {
+    state = (state + 0x6d2b79f5) | 0;
+    let mixed = Math.imul(state ^ (state >>> 15), 1 | state);
+    mixed = (mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed)) ^ mixed;
+    return min + Math.floor((((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32) * (max - min));
+  };
 }

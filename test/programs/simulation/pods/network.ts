@@ -5,7 +5,7 @@ import type { NodeId } from "../../../../src/raft/core/types.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { SnapshotStore } from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import type { PeerInbox, PeerTransport } from "../../../../src/raft/runtime/ports/transport.js";
-import { admit } from "../../../../src/server/discovery/admission.js";
+import { admit } from "../../../../src/server/discovery/discovery-service.js";
 import type { DiscoveryPeers } from "../../../../src/server/discovery/ports.js";
 import type { MemberAddress } from "../../../../src/server/services/membership/reachability.js";
 import { MemoryNetwork } from "../../../../src/testing/memory-network.js";

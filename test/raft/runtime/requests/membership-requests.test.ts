@@ -9,7 +9,7 @@ import { MembershipContextSchema } from "../../../../src/gen/records/raft_pb.js"
 import type { MembershipOptions } from "../../../../src/raft/runtime/membership/membership-change.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
-import { admit } from "../../../../src/server/discovery/admission.js";
+import { admit } from "../../../../src/server/discovery/discovery-service.js";
 import { change } from "../../../support/conf-changes.js";
 import { addressOf, codeOf, ELECTION_MS, errorOf, Group } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";

@@ -3,8 +3,10 @@
 import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { NodeId } from "../../../../src/raft/core/types.js";
-import { LivenessNotifier } from "../../../../src/raft/transport/liveness/liveness-notifier.js";
-import { ProcessLiveness } from "../../../../src/raft/transport/liveness/process-liveness.js";
+import {
+  LivenessNotifier,
+  ProcessLiveness,
+} from "../../../../src/raft/transport/liveness/process-liveness.js";
 import type { FailureClass } from "../../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import type { Cancel } from "../../../../src/util/clock.js";

@@ -3,7 +3,7 @@
 import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { clusterHeader, IDENTITY_HEADER, identityHeaders } from "../../../../src/raft/transport/headers.js";
-import { CallHeaders } from "../../../../src/raft/transport/peers/call-headers.js";
+import { CallHeaders } from "../../../../src/raft/transport/peers/peer-connector.js";
 import { propertyRuns } from "../../../support/property.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
 import { introduce, startTestNode } from "../support/pair.js";

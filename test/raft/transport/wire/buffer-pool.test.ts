@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { BufferPool } from "../../../../src/raft/transport/wire/buffer-pool.js";
+import { BufferPool } from "../../../../src/raft/transport/peers/deliveries.js";
 import { propertyRuns } from "../../../support/property.js";
 
 test("never hands out a buffer that is still in use", async () => {

@@ -8,8 +8,7 @@ import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { EntrySchema, type Message, MessageSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { ARENA_CHUNK_BYTES } from "../../../../src/raft/core/messages.js";
-import { encodeEnvelope } from "../../../../src/raft/transport/wire/envelope.js";
-import { readMessage } from "../../../../src/raft/transport/wire/message-decoder.js";
+import { encodeEnvelope, readMessage } from "../../../../src/raft/transport/wire/envelope.js";
 import { propertyRuns } from "../../../support/property.js";
 import { append } from "../support/doubles.js";
 

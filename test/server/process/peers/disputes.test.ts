@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import type { Report } from "../../../../src/protocol/folder-records.js";
-import { disputeBetween } from "../../../../src/server/process/peers/disputes.js";
+import { disputeBetween } from "../../../../src/server/process/peers/suspension.js";
 
 /** `5;abc;2` is membership index 5, the folders of nodes 1 to 3 with `-` for an unknown one, and term 2. */
 function report(from: bigint, text: string): Report {

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
-import { DuplicateNodeDetector } from "../../../../src/server/process/peers/duplicate-node-detector.js";
+import { DuplicateNodeDetector } from "../../../../src/server/process/peers/host-network.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 
 function watch() {

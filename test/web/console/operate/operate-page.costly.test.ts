@@ -109,7 +109,7 @@ test.each([
   const [, leaderId, address, steps, least] = given;
   const group = new Group();
   await openPage(group.routes);
-  const { replaceMember } = await import("../../../../src/web/console/operate/replace-member.js");
+  const { replaceMember } = await import("../../../../src/web/console/operate/member-dialogs.js");
   const context = { signal: new AbortController().signal, report: () => {} };
   const replace = async (id = 4n, to: string = address) => {
     await replaceMember(3n, { id, address: to }, context);
@@ -138,7 +138,7 @@ test.each([
 test("replacing a member reports its progress", async () => {
   const group = new Group();
   const page = await openPage(group.routes);
-  const { replaceMember } = await import("../../../../src/web/console/operate/replace-member.js");
+  const { replaceMember } = await import("../../../../src/web/console/operate/member-dialogs.js");
   const reports: string[] = [];
   const context = { signal: new AbortController().signal, report: (step: string) => void reports.push(step) };
   const done = replaceMember(3n, { id: 4n, address: "h:4" }, context);

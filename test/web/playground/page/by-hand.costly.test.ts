@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { CommandRefused, Session } from "../../../../src/web/playground/session/session.js";
-import { randomIntOf } from "../../../../src/web/playground/story/random.js";
+import { randomIntOf } from "../../../../src/web/playground/story/arguments.js";
 import { selectorOf } from "../../../../src/web/playground/story/wire.js";
 
 const STEPS = 150;

@@ -1,8 +1,8 @@
 // Keyboard shortcuts work as docs/library/testing.md#the-playground describes, unless the focused element uses the key itself.
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { keysOf } from "../../../../src/web/playground/page/app.js";
 import { Playground } from "../../../../src/web/playground/page/controller.js";
-import { keysOf } from "../../../../src/web/playground/page/keys.js";
 import { readStory } from "../../../../src/web/playground/story/lines.js";
 
 /** An element inside one that matches `selector`. */

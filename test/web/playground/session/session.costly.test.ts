@@ -5,16 +5,16 @@ import { join } from "node:path";
 import { deflateRawSync } from "node:zlib";
 import { describe, expect, test } from "vitest";
 import { isDesktopFile } from "../../../../src/util/desktop-files.js";
-import { CHAPTERS } from "../../../../src/web/playground/page/chapters.js";
+import { CHAPTERS } from "../../../../src/web/playground/page/library-dialog.js";
 import { pack, unpack } from "../../../../src/web/playground/session/link.js";
 import { CommandRefused, MAX_STEPS, Session } from "../../../../src/web/playground/session/session.js";
+import { randomIntOf } from "../../../../src/web/playground/story/arguments.js";
 import {
   readStory,
   skippedLines,
   writeShort,
   writeTranscript,
 } from "../../../../src/web/playground/story/lines.js";
-import { randomIntOf } from "../../../../src/web/playground/story/random.js";
 import { transcribe } from "../../../../src/web/playground/story/transcript.js";
 import { PROJECT_ROOT } from "../../../support/source-files.js";
 
