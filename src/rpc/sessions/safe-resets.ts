@@ -45,12 +45,17 @@ export function cancelSoon(stream: ClientHttp2Stream): void {
 
 /** Releases the stream of a call that has ended, and drops its unread data. */
 export function cancelCall(stream: ClientHttp2Stream): void {
+  if (stream.destroyed) return;
+  if (mayResetPromptly(stream)) setImmediate(resetNow, stream);
+  else setTimeout(resetNow, LATE_RESET_MS, stream).unref();
+}
+
+function mayResetPromptly(stream: ClientHttp2Stream): boolean {
   const { session } = stream;
-  if (session === undefined) return;
+  if (session === undefined || stream.state.remoteClose === 1) return true;
   const limiter = promptResets.get(session) ?? new ResetLimiter(PROMPT_RESETS);
   promptResets.set(session, limiter);
-  if (stream.state.remoteClose === 1 || limiter.admit()) setImmediate(resetNow, stream);
-  else setTimeout(resetNow, LATE_RESET_MS, stream).unref();
+  return limiter.admit();
 }
 
 function resetNow(stream: ClientHttp2Stream): void {

@@ -13,7 +13,7 @@ import {
   shown,
   withLineEnds,
 } from "../../../src/web/console/keys/value-forms.js";
-import { locksOf } from "../../../src/web/console/leases/leases-page.js";
+import { locksOf } from "../../../src/web/console/leases/locks.js";
 import { bytes, duration } from "../../../src/web/console/parts/format.js";
 
 const encode = (text: string) => new TextEncoder().encode(text);

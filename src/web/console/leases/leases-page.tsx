@@ -10,13 +10,13 @@ import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { count, duration } from "../parts/format.js";
 import { type Polled, usePolled } from "../parts/use-polled.js";
 import { linkTo } from "../router.js";
+import { type Lock, locksOf } from "./locks.js";
 
 const POLL_INTERVAL_MS = 2_000;
 const PAGE = 1_000;
 /** How many keys of each lease are searched for locks. A node returns no more than this. */
 const KEYS_PER_LEASE = 100;
 const SHOWN_KEYS = 3;
-const PLACE = /^(.+)\/([0-9a-f]+)(?:-[0-9a-f]{16})?$/s;
 
 export function LeasesPage({ mayWrite }: { readonly mayWrite: boolean }) {
   const [version, setVersion] = useState(0);
@@ -211,36 +211,4 @@ function LeaseTable({
 
 function timeLeft({ remainingMs, longRemainingMs }: LeaseInfo): string {
   return duration(durationMs(remainingMs, longRemainingMs));
-}
-
-interface Place {
-  readonly key: string;
-  readonly createRevision: bigint;
-  readonly lease: LeaseInfo;
-}
-
-interface Lock {
-  readonly name: string;
-  readonly holder: Place;
-  /** In queue order. */
-  readonly waiting: readonly Place[];
-}
-
-/**
- * Finds locks and elections by the keys of their holders and waiters. etcd's clients write `NAME/LEASE`, with the lease id in hex.
- * PlacementClient adds a suffix to that.
- */
-export function locksOf(leases: readonly LeaseInfo[]): readonly Lock[] {
-  const queues = new Map<string, Place[]>();
-  for (const lease of leases) {
-    for (const { key, createRevision } of lease.firstKeys) {
-      const [, name, id] = PLACE.exec(key) ?? [];
-      if (name === undefined || id !== lease.leaseId.toString(16)) continue;
-      queues.set(name, [...(queues.get(name) ?? []), { key, createRevision, lease }]);
-    }
-  }
-  return [...queues].flatMap(([name, places]) => {
-    const [holder, ...waiting] = places.sort((a, b) => Number(a.createRevision - b.createRevision));
-    return holder === undefined ? [] : [{ name, holder, waiting }];
-  });
 }

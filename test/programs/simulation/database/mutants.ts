@@ -115,8 +115,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "call appended after a handler has cancelled it",
     why: "its caller was told that it is not applied",
-    find: "evaluation === undefined ? taken : taken.filter(({ call }) => !call.settled)",
-    replace: "taken",
+    find: "return taken.filter(({ call }) => !call.settled);",
+    replace: "return taken;",
   },
   {
     name: "input not validated by the leader",
