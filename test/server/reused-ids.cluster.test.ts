@@ -1,5 +1,7 @@
 // Two clients with one fixed client_id send different requests under the same number.
 
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { fromJson, type JsonValue } from "@bufbuild/protobuf";
 import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import { createClient } from "@connectrpc/connect";
@@ -8,7 +10,9 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import { DatabaseService } from "../../src/gen/raftnode/database_pb.js";
 import { defineDatabase, defineMachine, type Machine } from "../../src/index.js";
+import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { startCluster } from "../support/nodes.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 
 const id = { clientId: new Uint8Array(16).fill(7), sequence: 1n, finishedBelow: 1n };
 const REFUSAL = "were already used for a different request";
@@ -43,10 +47,10 @@ test.each<[string, Machine]>([
   }
 });
 
-const sendJson = async (address: string, input: JsonValue): Promise<string> => {
+const sendJson = async (address: string, input: JsonValue, headers: HeadersInit = {}): Promise<string> => {
   const argument = { case: "input", value: fromJson(ValueSchema, input) } as const;
   const client = createClient(DatabaseService, transportTo(address));
-  return (await client.command({ name: "add", argument, id, asText: true }, { timeoutMs: 60_000 }))
+  return (await client.command({ name: "add", argument, id, asText: true }, { timeoutMs: 60_000, headers }))
     .resultText;
 };
 
@@ -64,4 +68,32 @@ test("a retry gets its result although the hook adds another value to each attem
   const first = await sendJson(address, { key: "a", note: "b" });
   expect(await sendJson(address, { note: "b", key: "a" })).toBe(first);
   await expect(sendJson(address, { key: "c", note: "b" })).rejects.toThrow(REFUSAL);
+});
+
+test("an identical request of another tenant is refused, and a retry with other headers gets its result", async () => {
+  const input = z.object({ tenant: z.string() });
+  const { endpoints } = await startCluster(1, {
+    machine: defineDatabase({ tables: {}, commands: { add: { input, apply: (_, { tenant }) => tenant } } }),
+    expose: { commands: ["add"], authorize: ({ headers }) => ({ input: { tenant: headers.get("tenant") } }) },
+  });
+  const [address = ""] = endpoints;
+  expect(await sendJson(address, {}, { tenant: "a" })).toBe('"a"');
+  await expect(sendJson(address, {}, { tenant: "b" })).rejects.toThrow(REFUSAL);
+  expect(await sendJson(address, {}, { tenant: "a", attempt: "2" })).toBe('"a"');
+});
+
+test("an identical request with another token is refused without a hook too", async () => {
+  const [ada, bob] = [createToken("ada", ["client"]), createToken("bob", ["client"])];
+  const tokensFile = join(temporaryFolder(), "tokens.toml");
+  writeFileSync(tokensFile, [ada, bob].flatMap(tokenLines).join("\n"), { mode: 0o600 });
+  const { endpoints } = await startCluster(1, {
+    machine: inMemory,
+    expose: { commands: ["add"] },
+    access: { tokensFile },
+  });
+  const sendAs = ({ token }: typeof ada): Promise<string> =>
+    sendJson(endpoints[0] ?? "", "ada", { authorization: `Bearer ${token}` });
+  const first = await sendAs(ada);
+  await expect(sendAs(bob)).rejects.toThrow(REFUSAL);
+  expect(await sendAs(ada)).toBe(first);
 });

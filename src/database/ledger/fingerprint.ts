@@ -7,6 +7,7 @@ import { encodeValue } from "../protocol/values/plain-data.js";
 
 export const FINGERPRINT_BYTES = 12;
 const FINGERPRINT_LENGTH = (FINGERPRINT_BYTES * 4) / 3;
+const HALF_LENGTH = FINGERPRINT_LENGTH / 2;
 export const KEY_HASH_LENGTH = 16;
 /** A short text stands for itself, because an input can have many small objects. */
 const MAX_UNHASHED_LENGTH = 128;
@@ -16,6 +17,14 @@ export function fingerprintOfBytes(name: string, payload: Uint8Array | string): 
   const head = `${name}\0`;
   const data = typeof payload === "string" ? head + payload : Buffer.concat([Buffer.from(head), payload]);
   return hash("sha256", data, "base64").slice(0, FINGERPRINT_LENGTH);
+}
+
+export function joinHalves(first: string, second: string): string {
+  return first.slice(0, HALF_LENGTH) + second.slice(HALF_LENGTH);
+}
+
+export function sharesHalf(a: string, b: string): boolean {
+  return a.startsWith(b.slice(0, HALF_LENGTH)) || a.endsWith(b.slice(HALF_LENGTH));
 }
 
 /** Stands for an idempotency key whose outcome is not kept. */

@@ -170,15 +170,17 @@ export class Authorizer {
 
   #callerOf(headers: Headers): CallOrigin["caller"] {
     const tokens = this.replica.tokens();
-    const token = tokenOf({
-      authorization: credentialsOf(headers.get("authorization"), headers.get("token")),
-    });
+    const token = tokenIn(headers);
     if (tokens === undefined || token === undefined || isLocalToken(token)) return undefined;
     const entry = tokens.find(token);
     if (entry === undefined)
       throw refusal(new ConnectError("the token has been revoked", Code.Unauthenticated));
     return { name: entry.name, roles: [...entry.roles] };
   }
+}
+
+export function tokenIn(headers: Headers): string | undefined {
+  return tokenOf({ authorization: credentialsOf(headers.get("authorization"), headers.get("token")) });
 }
 
 export function denied(problem: string): ConnectError {

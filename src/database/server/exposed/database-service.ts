@@ -46,7 +46,7 @@ import { ExposedViews, type ViewingReplica } from "./exposed-views.js";
 import type { Exposure } from "./exposure.js";
 import { historyIdOf } from "./history-id.js";
 import { deadlineOf } from "./remote-deadline.js";
-import { fingerprintOfArgument, readArgument, remoteInput, reserveForInput } from "./remote-input.js";
+import { readArgument, remoteInput, reserveForInput } from "./remote-input.js";
 import {
   afterEarlierAttempt,
   handlerFailed,
@@ -56,6 +56,7 @@ import {
   toValueInTurn,
   withIssues,
 } from "./remote-output.js";
+import { fingerprintOfRequest } from "./request-fingerprint.js";
 import { unknownFieldError } from "./unknown-fields.js";
 
 /** The part of a group that this service uses. */
@@ -149,9 +150,10 @@ async function runCommand(
 /** It returns once the command has its text, so that nothing retains the decoded input while the command waits. */
 async function startCommand(
   { replica, exposure, maxInputBytes, authorizer }: ServiceParts,
-  { name, argument, id, idempotencyKey: ownKey }: DatabaseCommandRequest,
+  request: DatabaseCommandRequest,
   context: HandlerContext,
 ): Promise<{ readonly result: Promise<unknown> }> {
+  const { name, argument, id, idempotencyKey: ownKey } = request;
   const command = exposure.commands.get(name);
   if (command === undefined) throw notExposed("command", name);
   const reserved = authorizer && reserveForInput(argument, context, "write");
@@ -193,7 +195,9 @@ async function startCommand(
     deadlineMs: allowed?.deadlineMs ?? deadlineOf(context),
     idempotencyKey,
     [CLIENT_ID]: clientId,
-    [REQUEST_FINGERPRINT]: isNumberedOnly ? fingerprintOfArgument(name, argument, untouched) : undefined,
+    [REQUEST_FINGERPRINT]: isNumberedOnly
+      ? fingerprintOfRequest({ request, context, tokens: replica.tokens(), input, allowed })
+      : undefined,
     // A protobuf message travels to the leader in a form of its own, and the hook may have changed what was decoded.
     [DECODED_INPUT]: command.message === undefined ? untouched : undefined,
   };

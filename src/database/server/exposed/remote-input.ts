@@ -15,7 +15,6 @@ import {
   parseRequest,
   requestCodec,
 } from "../../engine/requests/request-input.js";
-import { fingerprintOfInput } from "../../ledger/fingerprint.js";
 import { parseJsonText, requireExactNumbers } from "../../protocol/values/json-text.js";
 import { contentsOf, isObject, kindOf } from "../../protocol/values/object-kinds.js";
 import { DecodedInput } from "../../sending/decoded-input.js";
@@ -76,21 +75,6 @@ export function remoteInput(
     throw invalid(`invalid input for ${subject}: ${abridged(messageOf(error), MAX_PROBLEM_LENGTH)}`);
   }
   throw new RaftNodeError("tooLarge", `the input of ${subject} exceeds ${maxLength} bytes: send less data`);
-}
-
-/**
- * Hashes the JSON of a valid argument. What a hook or a protobuf schema makes of it can differ between the attempts of one call:
- * the hook may add the time, and the next node's release may have another field.
- * @param untouched the decoded argument, if no hook has seen it
- */
-export function fingerprintOfArgument(
-  name: string,
-  argument: Argument,
-  untouched: DecodedInput | undefined,
-): string | undefined {
-  if (untouched?.text !== undefined) return fingerprintOfInput(name, untouched.value);
-  if (argument.case === "input") return fingerprintOfInput(name, toJson(ValueSchema, argument.value));
-  return fingerprintOfInput(name, argument.value === undefined ? undefined : parseJson(argument.value));
 }
 
 /** Whether the text has no tags, and survives UTF-8. Such a text is a stored form as it is. */

@@ -167,8 +167,7 @@ test("a split outside of a command is rejected", async () => {
   expect(split(1, 2)).toThrow("while the group's state machine applies a command");
   expect(split(1, 1)).toThrow("take the id from host.newChildId(1)");
   const earlier = { parent: 1, id: 2, state: [] };
-  // @ts-expect-error
-  expect(() => voter.host.splitGroup(earlier)).toThrow("is now child");
+  expect(() => voter.host.splitGroup(Object(earlier))).toThrow("is now child");
   expect(split(5, 6)).toThrow("group 5 is not open");
   expect(voter.host.groups()).toMatchObject([{ id: 1n, state: "running" }]);
 });

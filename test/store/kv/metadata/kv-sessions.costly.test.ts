@@ -6,7 +6,13 @@ import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type WriteId, WriteIdSchema } from "../../../../src/gen/raftnode/common_pb.js";
 import { type TxnRequest, TxnRequestSchema } from "../../../../src/gen/raftnode/kv_pb.js";
-import { KvSessionSchema, KvStoreStateSchema, SessionProblem } from "../../../../src/gen/records/store_pb.js";
+import {
+  KvCallerSchema,
+  KvSessionSchema,
+  KvStoreStateSchema,
+  SessionProblem,
+} from "../../../../src/gen/records/store_pb.js";
+import { withCaller } from "../../../../src/store/kv/commands/command-caller.js";
 import {
   decodeResult,
   encodeAllowFormat,
@@ -92,6 +98,16 @@ describe("duplicate writes", () => {
     const [other, again] = await applyNext(reopened, set("k", "bob", writeId(1, 2n)), retry);
     expect(other?.rejected).toContain("already used for a different request");
     expect([again, textOf(reopened, "k")]).toEqual([first, "ada"]);
+  });
+
+  test("an identical write under a used number is refused if its caller has other rights", async () => {
+    const { machine } = await openMachine();
+    await applyNext(machine, encodeAllowFormat(NEWEST_COMMAND_FORMAT));
+    const writeAs = (prefix: string): Uint8Array =>
+      withCaller(set("key", "ada", writeId(1, 1n)), create(KvCallerSchema, { prefixes: [prefix] }));
+    const [first, other, again] = await applyNext(machine, writeAs("k"), writeAs("ke"), writeAs("k"));
+    expect(other?.rejected).toContain("already used for a different request");
+    expect(again).toEqual(first);
   });
 
   test("a duplicate is rejected once its client has marked it finished", async () => {
