@@ -21,7 +21,7 @@ const ENTERED_TEXTS = [
 
 /** The rows of a table or an index, in their order. */
 export interface Order {
-  encode(values: readonly unknown[]): string;
+  readonly encode: (values: readonly unknown[]) => string;
   /** Whether the position of a row begins with this text. */
   hasRowAt(beginning: string): boolean;
 }
@@ -68,34 +68,59 @@ function mayHaveLostType(text: string, isBound: boolean): boolean {
   return isDateInJson(text);
 }
 
-/**
- * A bound may be such a string if rows have strings in its place. `after` must be exact, so no row may have a number there.
- * @param given a key, or the values of an index
- * @throws TypeError
- */
-export function requireStoredTypes(
-  option: "prefix" | "start" | "end" | "after",
+/** A string that may have lost its type. */
+export interface DoubtfulText {
+  readonly option: "prefix" | "start" | "end" | "key" | "after";
+  readonly text: string;
+  /** The encoded values that precede it. */
+  readonly head: string;
+}
+
+/** @param given a key, or the values of an index */
+export function doubtfulTextsIn(
+  option: DoubtfulText["option"],
   given: unknown,
-  order: Order,
-): void {
+  encode: Order["encode"],
+): DoubtfulText[] {
   const values: readonly unknown[] = Array.isArray(given) ? given : [given];
-  for (const [at, value] of values.entries()) {
-    if (typeof value !== "string" || !mayHaveLostType(value, option !== "after")) continue;
-    const head = Array.isArray(given) ? order.encode(values.slice(0, at)) : "";
-    if (option !== "after" && order.hasRowAt(head + STRING_TYPE)) continue;
-    if (!NUMERIC_TYPES.some((type) => order.hasRowAt(head + type))) continue;
-    const alternative = option === "after" ? ", or pass cursor(row)" : "";
-    throw new TypeError(
-      `${option} has the string ${shown(value)} where rows have another type, such as numbers or dates: convert it back${alternative}`,
-    );
+  const doubts: DoubtfulText[] = [];
+  for (let at = 0; at < values.length; at += 1) {
+    const text = values[at];
+    if (typeof text === "string" && mayHaveLostType(text, option !== "after"))
+      doubts.push({ option, text, head: Array.isArray(given) ? encode(values.slice(0, at)) : "" });
+  }
+  return doubts;
+}
+
+/** Returns how the positions of the rows begin that have a number, a date or the like in place of the string. */
+export function rivalsOf({ head }: DoubtfulText): string[] {
+  return NUMERIC_TYPES.map((type) => head + type);
+}
+
+/** A bound may be such a string if rows have strings in its place. `after` must be exact, so no row may have a number there. */
+export function describeLostType(doubt: DoubtfulText, order: Order): string | undefined {
+  const { option, text, head } = doubt;
+  if (option !== "after" && order.hasRowAt(head + STRING_TYPE)) return undefined;
+  if (!rivalsOf(doubt).some((beginning) => order.hasRowAt(beginning))) return undefined;
+  const alternative = option === "after" ? ", or pass cursor(row)" : "";
+  return `${option} has the string ${shown(text)} where rows have another type, such as numbers or dates: convert it back${alternative}`;
+}
+
+/** @throws TypeError */
+export function requireStoredTypes(option: DoubtfulText["option"], given: unknown, order: Order): void {
+  for (const doubt of doubtfulTextsIn(option, given, order.encode)) {
+    const problem = describeLostType(doubt, order);
+    if (problem !== undefined) throw new TypeError(problem);
   }
 }
+
+export const BOUNDS = ["prefix", "start", "end"] as const;
 
 /** @throws TypeError */
 export function requireBoundTypes(
   range: Readonly<Record<"prefix" | "start" | "end", unknown>>,
   order: Order,
 ): void {
-  for (const option of ["prefix", "start", "end"] as const)
+  for (const option of BOUNDS)
     if (range[option] !== undefined) requireStoredTypes(option, range[option], order);
 }

@@ -61,17 +61,19 @@ export class DatabaseEngine implements Engine {
       backend.write(changes);
       database.onReceipt?.();
     };
+    database.localGaps.follow(backend, context.clock);
   }
 
   static async open(schema: DatabaseSchema, context: EngineContext): Promise<DatabaseEngine> {
     const { machine, dir, clock, logger } = context;
+    const database = new Database(schema, new SlowHandlers(clock, logger));
     const backend = new DurableBackend(
-      (records) => openDatabaseTables(schema, records),
+      (records) => openDatabaseTables(schema, records, database.localGaps),
       await openStore(dir),
       new ChangeHistory(machine.changeHistory),
       logger,
     );
-    return new DatabaseEngine(new Database(schema, new SlowHandlers(clock, logger)), backend, context);
+    return new DatabaseEngine(database, backend, context);
   }
 
   get definition(): Machine {

@@ -30,7 +30,7 @@ import {
 import { deleteBatch } from "./delete-batch.js";
 import { type BoundEncoding, mistakeInArguments, mistakeInBounds, type Span } from "./deletion-mistakes.js";
 import { orderedSpec } from "./indexes/declared-indexes.js";
-import { describeGapIn, maySpanGap } from "./indexes/index-gaps.js";
+import { describeGapIn, lacksGapRecords, maySpanGap } from "./indexes/index-gaps.js";
 import {
   countInIndex,
   encodeIndexValue,
@@ -40,6 +40,7 @@ import {
   type Records,
   rowsInIndex,
 } from "./indexes/index-records.js";
+import type { LocalGaps } from "./indexes/local-gaps.js";
 import { finishedIndex } from "./indexes/unfinished-index.js";
 import { ownerOf } from "./indexes/unique-values.js";
 import { Transaction } from "./transaction.js";
@@ -64,11 +65,12 @@ interface IndexSelection {
 export function openDatabaseTables(
   { tables }: DatabaseSchema,
   records: RecordAccess,
+  localGaps: LocalGaps,
 ): Readonly<Record<string, RecordTable>> {
   const catalog = new CatalogReader(records);
   const opened = [...tables].map(([name, indexes]) => [
     name,
-    new IndexedTable(name, records, indexes, catalog),
+    new IndexedTable(name, records, indexes, catalog, localGaps),
   ]);
   return Object.freeze(Object.fromEntries(opened));
 }
@@ -77,13 +79,21 @@ class IndexedTable extends RecordTable {
   readonly #records: RecordAccess;
   readonly #indexes: DeclaredIndexes;
   readonly #catalog: CatalogReader;
+  readonly #localGaps: LocalGaps;
   readonly #keyOrder: Order;
 
-  constructor(name: string, records: RecordAccess, indexes: DeclaredIndexes, catalog: CatalogReader) {
+  constructor(
+    name: string,
+    records: RecordAccess,
+    indexes: DeclaredIndexes,
+    catalog: CatalogReader,
+    localGaps: LocalGaps,
+  ) {
     super(name, records);
     this.#records = records;
     this.#indexes = indexes;
     this.#catalog = catalog;
+    this.#localGaps = localGaps;
     this.#keyOrder = keyOrderOf(name, records);
   }
 
@@ -121,7 +131,7 @@ class IndexedTable extends RecordTable {
   }
 
   override clone(): RecordTable {
-    return new IndexedTable(this.name, this.#records, this.#indexes, this.#catalog);
+    return new IndexedTable(this.name, this.#records, this.#indexes, this.#catalog, this.#localGaps);
   }
 
   index(name: unknown): UntypedIndex {
@@ -158,18 +168,18 @@ class IndexedTable extends RecordTable {
     const hasAllFields = Array.isArray(range.prefix) && range.prefix.length === declared.fields.length;
     const isGapless = declared.nulls !== "omit" && !hasAllFields;
     const needsGaps = isGapless && maySpanGap(declared, range);
-    const index = finishedIndex(this.#catalog.read(), orderedSpec(this.name, declared), name, needsGaps);
+    const catalog = this.#catalog.read();
+    const index = finishedIndex(catalog, orderedSpec(this.name, declared), name, needsGaps);
     const order = indexOrderOf(index, this.#records);
     const encoding = indexEncoding(index, (row) => this.#positionInIndex(index, order, row));
     const positions = boundsOf(range, encoding);
     requireBoundTypes(range, order);
-    if (isGapless && index.gaps?.hasFound === true) {
-      const gap = describeGapIn(
-        this.#records,
-        index,
-        name,
-        positionsInIndex(index, { ...range, after: undefined }),
-      );
+    const isLocal = needsGaps && lacksGapRecords(catalog);
+    if (isLocal || (isGapless && index.gaps?.hasFound === true)) {
+      const span = positionsInIndex(index, { ...range, after: undefined });
+      const gap = isLocal
+        ? this.#localGaps.describeGapIn(this.#records, index, name, span)
+        : describeGapIn(this.#records, index, name, span);
       if (gap !== undefined) throw new TypeError(gap);
     }
     return { index, encoding, positions };
@@ -370,7 +380,7 @@ function boundsOf(
   return { start: starts.sort((a, b) => (a < b ? 1 : -1))[0], end: ends.sort()[0], reverse };
 }
 
-function encodeIndexBound({ fields, nulls }: IndexSpec, values: unknown): string {
+export function encodeIndexBound({ fields, nulls }: IndexSpec, values: unknown): string {
   const parts =
     Array.isArray(values) && values.length <= fields.length
       ? values.map((value) => encodeIndexValue(value, nulls))

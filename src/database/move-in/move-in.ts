@@ -54,12 +54,12 @@ export class MoveIn implements Engine {
 
   static async open(schema: DatabaseSchema, context: EngineContext): Promise<MoveIn> {
     const { machine, clock, logger } = context;
+    const database = new Database(schema, new SlowHandlers(clock, logger));
     const state = await VersionedState.open(context, (definition, records) =>
       definition === machine
-        ? openDatabaseTables(schema, records)
+        ? openDatabaseTables(schema, records, database.localGaps)
         : openTables(definition.storage.tables ?? [], records),
     );
-    const database = new Database(schema, new SlowHandlers(clock, logger));
     return new MoveIn(database, new CommandEngine(state, context), context);
   }
 

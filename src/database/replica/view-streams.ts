@@ -70,11 +70,11 @@ export class ViewStreams {
   }
 
   #openNow(selection: Selection, signal: AbortSignal): ViewReader {
-    const { engine, definition, machine, migrationFailure } = this.stateMachine;
+    const { engine, database, definition, machine, migrationFailure } = this.stateMachine;
     this.stopped.throwIfAborted();
-    if (!definition.isDatabase || !(engine.backend instanceof DurableBackend))
+    if (!definition.isDatabase || !(engine.backend instanceof DurableBackend) || database === undefined)
       throw new NotYetReadable(notEnabled("a view", machine.since, migrationFailure));
-    const reader = this.views.open(engine.backend, selection, () => {
+    const reader = this.views.open(engine.backend, database.localGaps, selection, () => {
       unlink();
       stopProgress();
       if (this.views.readers.size > 0) return;

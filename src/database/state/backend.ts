@@ -67,6 +67,8 @@ export interface StateBackend<State> {
   contents(version: number, clock: WorkClock): StateContents | Promise<StateContents | undefined>;
   /** See `MachineHooks.changeChecksum`. */
   readonly changeChecksum: number;
+  /** A finer sum of what handlers have changed, for the check of a replay. Members compare `changeChecksum`, so that cannot change. */
+  readonly effectChecksum: number;
   restore(
     appliedIndex: LogIndex,
     batches: AsyncIterable<readonly StateRecord[]>,

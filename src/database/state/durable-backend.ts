@@ -52,12 +52,20 @@ export interface StateObserver {
   replaced(): void;
 }
 
+/** Derives something from the rows of a database, and may read them in the background. */
+export interface RowFollower {
+  written(key: string, value: string | undefined): void;
+  /** The state has been replaced or closed. */
+  forget(): void;
+}
+
 export class DurableBackend implements StateBackend<unknown> {
   readonly ledger = new Ledger(true);
   readonly failure = new StateFailure();
   state: Readonly<Record<string, RecordTable>> = {};
   appliedIndex: LogIndex = 0n;
   changeChecksum = 0;
+  effectChecksum = 0;
   /** The applied records, over which the leader of a database lays its entries in flight. */
   readonly records: CountedSource = {
     get: (key) => this.#get(key),
@@ -73,6 +81,7 @@ export class DurableBackend implements StateBackend<unknown> {
     range: (bounds, pageRecords) => this.#range(bounds, pageRecords),
   };
   observer: StateObserver | undefined;
+  follower: RowFollower | undefined;
   saveGuard: SaveGuard | undefined;
   readonly #records: BufferedRecords;
   readonly #storedHistory: StoredHistory;
@@ -162,6 +171,7 @@ export class DurableBackend implements StateBackend<unknown> {
     this.scans.willChange(changes);
     for (const [key, value] of changes) {
       this.observer?.willWrite(key, value, this.records);
+      this.follower?.written(key, value);
       this.#addToChecksum(key, value);
       this.#records.set(key, value);
     }
@@ -238,6 +248,7 @@ export class DurableBackend implements StateBackend<unknown> {
       } finally {
         // The new store has replaced the old one on disk, whatever it contains.
         this.#replaceStore(store, "discard");
+        this.follower?.forget();
         this.scans.endAll(
           new RaftNodeError(
             "readDropped",
@@ -277,6 +288,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   close(): Promise<void> {
+    this.follower?.forget();
     this.scans.endAll(stoppedDuringScan());
     this.#closing ??= this.#tasks.add(async () => {
       this.#cancelTimer?.();
@@ -379,12 +391,17 @@ export class DurableBackend implements StateBackend<unknown> {
   #set(key: string, value: string | undefined, before: string | undefined): void {
     if (this.#undo === undefined) throw new TypeError("a table can be changed only inside a command handler");
     this.#protectedRows.checkWrite(key, value);
-    this.#addToChecksum(key, value);
+    const hash = this.#addToChecksum(key, value);
+    // The writes of one record cancel out, except for the last.
+    this.effectChecksum = (this.effectChecksum + hash - hashOfRecord(key, before)) | 0;
     this.#undo.set(key, value, before);
   }
 
-  #addToChecksum(key: string, value: string | undefined): void {
-    this.changeChecksum = (this.changeChecksum + hash32(value ?? "\0", hash32(key))) | 0;
+  /** Returns the hash of the record. */
+  #addToChecksum(key: string, value: string | undefined): number {
+    const hash = hashOfRecord(key, value);
+    this.changeChecksum = (this.changeChecksum + hash) | 0;
+    return hash;
   }
 
   #flush(): Promise<void> {
@@ -433,4 +450,8 @@ async function* requireTables(batches: RecordBatches): RecordBatches {
     }
     yield batch;
   }
+}
+
+function hashOfRecord(key: string, value: string | undefined): number {
+  return hash32(value ?? "\0", hash32(key));
 }

@@ -5,10 +5,11 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { CatalogReader, StoredIndex } from "../engine/catalog.js";
-import { requireBoundTypes } from "../engine/cursors.js";
+import { describeLostType } from "../engine/cursors.js";
 import { indexOrderOf, keyOrderOf } from "../engine/database-table.js";
-import { describeGapIn } from "../engine/indexes/index-gaps.js";
+import { describeGapIn, lacksGapRecords } from "../engine/indexes/index-gaps.js";
 import { positionOfRecord, rowsInIndex } from "../engine/indexes/index-records.js";
+import type { LocalGaps } from "../engine/indexes/local-gaps.js";
 import { finishedIndex } from "../engine/indexes/unfinished-index.js";
 import type { StreamUpdate } from "../protocol/views/view-stream.js";
 import type { DurableBackend } from "../state/durable-backend.js";
@@ -20,6 +21,7 @@ import type { WatchedRange, WriteRouter } from "./write-router.js";
 
 export interface ViewedState {
   readonly catalog: CatalogReader;
+  readonly localGaps: LocalGaps;
   readonly backend: Pick<DurableBackend, "access" | "appliedIndex" | "requireIntact">;
 }
 
@@ -39,8 +41,8 @@ export class SelectionCursor {
   /** Undefined between rounds. */
   #roundIndex: LogIndex | undefined;
   #isFirst = true;
-  /** The value of `#gapWrites` at the last check. */
-  #checkedGapWrites: number | undefined;
+  /** The value of `#suspectWrites` at the last check. */
+  #checkedSuspectWrites: number | undefined;
 
   constructor(
     private readonly state: ViewedState & { readonly router: Pick<WriteRouter, "routedBytes"> },
@@ -59,7 +61,12 @@ export class SelectionCursor {
   }
 
   get hasUpdate(): boolean {
-    return this.isLoading || this.isInRound || this.#hasChanges || this.#gapWrites !== this.#checkedGapWrites;
+    return (
+      this.isLoading ||
+      this.isInRound ||
+      this.#hasChanges ||
+      this.#suspectWrites !== this.#checkedSuspectWrites
+    );
   }
 
   /** The offset of the oldest change that the cursor still needs, or infinity. */
@@ -73,8 +80,8 @@ export class SelectionCursor {
   next(): StreamUpdate<StoredRow> {
     // A failure may have interrupted a command, of which the ranges then have only some rows.
     this.state.backend.requireIntact();
-    if (this.#gapWrites !== this.#checkedGapWrites) requireComplete(this.state, this.selection);
-    this.#checkedGapWrites = this.#gapWrites;
+    if (this.#suspectWrites !== this.#checkedSuspectWrites) requireComplete(this.state, this.selection);
+    this.#checkedSuspectWrites = this.#suspectWrites;
     this.#cursors ??= this.ranges.map(
       (range, at) => new RangeCursor(range, this.selection[at]?.sendsAllDeletions === true),
     );
@@ -86,8 +93,8 @@ export class SelectionCursor {
     return this.#update([], this.#roundIndex ?? this.state.backend.appliedIndex, false);
   }
 
-  get #gapWrites(): number {
-    return this.ranges.reduce((sum, { gapWrites }) => sum + gapWrites, 0);
+  get #suspectWrites(): number {
+    return this.ranges.reduce((sum, { suspectWrites }) => sum + suspectWrites, 0);
   }
 
   get #hasChanges(): boolean {
@@ -167,29 +174,32 @@ function readyIndex(
   return index && finishedIndex(catalog.read(), index, index.name, needsGaps);
 }
 
-/** @throws NotYetReadable, or RaftNodeError `invalidArgument` if a range would miss a row that its index cannot hold */
+/** @throws NotYetReadable, or RaftNodeError `invalidArgument` if a range would miss rows */
 export function requireComplete(state: ViewedState, selection: Selection): void {
   for (const range of selection) {
     const index = readyIndex(state, range);
-    if (index === undefined || range.index?.isGapless !== true) continue;
-    const gap = describeGapIn(state.backend.access, index, range.index.name, range);
-    if (gap !== undefined) throw invalid(gap);
+    const problem = lostTypeIn(state, range, index) ?? gapIn(state, range, index);
+    if (problem !== undefined) throw invalid(problem);
   }
 }
 
-/** @throws NotYetReadable, or RaftNodeError `invalidArgument` if a bound is a string that has lost its type */
-export function requireTypedBounds(state: ViewedState, selection: Selection): void {
-  const { access } = state.backend;
-  for (const range of selection) {
-    if (range.given === undefined) continue;
-    const index = readyIndex(state, range);
-    const order = index === undefined ? keyOrderOf(range.table, access) : indexOrderOf(index, access);
-    try {
-      requireBoundTypes(range.given, order);
-    } catch (error) {
-      throw error instanceof TypeError
-        ? invalid(`in a view of table ${range.table}, ${error.message}`)
-        : error;
-    }
-  }
+function lostTypeIn(
+  { backend: { access } }: ViewedState,
+  { table, doubts = [] }: SelectedRange,
+  index: StoredIndex | undefined,
+): string | undefined {
+  const order = index === undefined ? keyOrderOf(table, access) : indexOrderOf(index, access);
+  const [problem] = doubts.flatMap((doubt) => describeLostType(doubt, order) ?? []);
+  return problem && `in a view of table ${table}, ${problem}`;
+}
+
+function gapIn(
+  { backend: { access }, catalog, localGaps }: ViewedState,
+  range: SelectedRange,
+  index: StoredIndex | undefined,
+): string | undefined {
+  if (index === undefined || range.index?.isGapless !== true) return undefined;
+  return range.needsGaps === true && lacksGapRecords(catalog.read())
+    ? localGaps.describeGapIn(access, index, range.index.name, range)
+    : describeGapIn(access, index, range.index.name, range);
 }

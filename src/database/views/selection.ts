@@ -8,7 +8,8 @@ import { shown } from "../../util/shown.js";
 import { messageOf } from "../../util/thrown.js";
 import { requireKnownOptions } from "../../util/unknown-option.js";
 import type { IndexSpec } from "../engine/catalog.js";
-import { keysInTable, positionsInIndex } from "../engine/database-table.js";
+import { BOUNDS, type DoubtfulText, doubtfulTextsIn, type Order } from "../engine/cursors.js";
+import { encodeIndexBound, keysInTable, positionsInIndex } from "../engine/database-table.js";
 import { orderedSpec } from "../engine/indexes/declared-indexes.js";
 import { maySpanGap } from "../engine/indexes/index-gaps.js";
 import type { DatabaseSchema } from "../machine.js";
@@ -21,8 +22,8 @@ import { encodeBound } from "../tables/table-keys.js";
 /** The rows that a view selects in one table. The bounds are positions in the index, or else the keys of records. */
 export interface SelectedRange extends Interval {
   readonly table: string;
-  /** The bounds as the view's function has returned them. */
-  readonly given?: RangeBounds;
+  /** The strings in its bounds that may have lost their types. */
+  readonly doubts?: readonly DoubtfulText[];
   readonly index?: IndexSpec & { readonly name: string; readonly isGapless: boolean };
   /** Whether the range waits until the gaps of its index are known. */
   readonly needsGaps?: boolean;
@@ -71,12 +72,13 @@ function rangeOf(
     if (Object.keys(options).length > 1)
       throw new TypeError(`${table}.key selects one row of the table, and takes no other option`);
     const record = tablePrefix(table) + encodeBound(key);
-    return { table, start: record, end: `${record}\0` };
+    return { table, doubts: doubtfulTextsIn("key", key, encodeBound), start: record, end: `${record}\0` };
   }
   const range = { prefix, start, end, after: undefined, reverse: false, limit: Number.POSITIVE_INFINITY };
   const mistake = missingPrefix(range);
   if (mistake !== undefined) throw new TypeError(`${table} ${mistake}`);
-  if (name === undefined) return { table, given: range, ...keysInTable(table, range) };
+  if (name === undefined)
+    return { table, ...keysInTable(table, range), doubts: doubtsIn(range, encodeBound) };
   const declared = typeof name === "string" && Object.hasOwn(indexes, name) && indexes[name];
   if (!declared)
     throw new TypeError(
@@ -84,7 +86,13 @@ function rangeOf(
     );
   const index = { ...orderedSpec(table, declared), name, isGapless: declared.nulls !== "omit" };
   const needsGaps = index.isGapless && maySpanGap(index, range);
-  return { table, index, needsGaps, given: range, ...positionsInIndex(index, range) };
+  const positions = positionsInIndex(index, range);
+  const doubts = doubtsIn(range, (values) => encodeIndexBound(index, values));
+  return { table, index, needsGaps, doubts, ...positions };
+}
+
+function doubtsIn(range: RangeBounds, encode: Order["encode"]): DoubtfulText[] {
+  return BOUNDS.flatMap((option) => doubtfulTextsIn(option, range[option], encode));
 }
 
 /** Any other object could hide its bounds, and would then select all rows. */

@@ -3,11 +3,13 @@
 
 import type { Cancel } from "../../util/clock.js";
 import { IntervalTree } from "../../util/interval-tree.js";
+import { rivalsOf } from "../engine/cursors.js";
 import { gapOf } from "../engine/indexes/index-gaps.js";
 import { positionOf } from "../engine/indexes/index-records.js";
 import { decodeValue } from "../protocol/values/plain-data.js";
 import { RecordKind, weightOf } from "../records.js";
 import type { RecordSource } from "../state/record-store.js";
+import { AFTER_PREFIX, tablePrefix } from "../tables/table.js";
 import { ChangeLog, type RoutedWrite } from "./change-log.js";
 import type { SelectedRange } from "./selection.js";
 import { StoredRow } from "./stored-row.js";
@@ -23,8 +25,8 @@ export interface WatchedRange {
   readonly selected: SelectedRange;
   readonly log: ChangeLog;
   lastSpan: Span;
-  /** Counts the writes of rows that the index cannot hold, and that the range may span. */
-  gapWrites: number;
+  /** Counts the writes of rows that the range may miss: its index cannot hold them, or they have another type than a bound. */
+  suspectWrites: number;
   readonly listeners: Set<() => void>;
   readonly remove: Cancel;
 }
@@ -33,6 +35,8 @@ export interface WatchedRange {
 interface Order {
   readonly index: SelectedRange["index"];
   readonly ranges: IntervalTree<WatchedRange>;
+  /** The positions at which a row suggests that a bound of a range has lost its type. */
+  readonly rivals: IntervalTree<WatchedRange>;
   readonly log: ChangeLog;
 }
 
@@ -72,7 +76,8 @@ export class WriteRouter {
     if (orders === undefined) return;
     const encodedKey = key.slice(nameEnd + 1);
     const isIndexed = orders.some(({ index }) => index !== undefined);
-    if (!isIndexed && !orders.some(({ ranges }) => ranges.contains(key))) return;
+    if (!isIndexed && !orders.some(({ ranges, rivals }) => ranges.contains(key) || rivals.contains(key)))
+      return;
     const oldText = records.get(key);
     if (oldText === text) return;
     const oldPositions = positionsIn(orders, key, encodedKey, oldText);
@@ -81,7 +86,9 @@ export class WriteRouter {
     const offset = this.routedBytes;
     for (const [at, order] of orders.entries()) {
       this.#append(order, { row, from: oldPositions[at], to: positions[at], offset });
-      if (text !== undefined && positions[at] === undefined) this.#noteGap(order, text);
+      const position = positions[at];
+      if (position !== undefined) order.rivals.visit(position, this.#suspect);
+      else if (text !== undefined) this.#noteGap(order, text);
     }
     if (this.routedBytes > offset) this.routedBytes += row.bytes;
   }
@@ -115,14 +122,15 @@ export class WriteRouter {
 
   #noteGap({ index, ranges }: Order, text: string): void {
     const gap = index?.isGapless === true ? gapOf(index, decodeValue(text)) : undefined;
-    if (gap === undefined) return;
-    ranges.visit(gap.head, (containing) => {
-      for (const range of containing) {
-        range.gapWrites += 1;
-        this.#changed.add(range);
-      }
-    });
+    if (gap !== undefined) ranges.visit(gap.head, this.#suspect);
   }
+
+  readonly #suspect = (ranges: ReadonlySet<WatchedRange>): void => {
+    for (const range of ranges) {
+      range.suspectWrites += 1;
+      this.#changed.add(range);
+    }
+  };
 
   #extend(range: WatchedRange, sequence: number): void {
     if (sequence - range.lastSpan.end > MAX_GAP) {
@@ -140,12 +148,13 @@ export class WriteRouter {
     const order = orders.find((known) => known.index?.name === index?.name) ?? {
       index,
       ranges: new IntervalTree(),
+      rivals: new IntervalTree(),
       log: new ChangeLog(),
     };
     if (order.ranges.isEmpty) this.#ordersOfTables.set(table, [...orders, order]);
     const remove = (): void => {
       this.#ranges.delete(id);
-      removeInterval();
+      for (const removeInterval of removals) removeInterval();
       const remaining = this.#ordersOfTables.get(table)?.filter(({ ranges }) => !ranges.isEmpty);
       if (remaining?.length) this.#ordersOfTables.set(table, remaining);
       else this.#ordersOfTables.delete(table);
@@ -155,11 +164,16 @@ export class WriteRouter {
       selected,
       log,
       lastSpan: emptySpan(log.end),
-      gapWrites: 0,
+      suspectWrites: 0,
       listeners: new Set(),
       remove,
     };
-    const removeInterval = order.ranges.add(selected, range);
+    const prefix = index === undefined ? tablePrefix(table) : "";
+    const rivals = (selected.doubts ?? []).flatMap(rivalsOf).map((beginning) => prefix + beginning);
+    const removals = [
+      order.ranges.add(selected, range),
+      ...rivals.map((start) => order.rivals.add({ start, end: start + AFTER_PREFIX }, range)),
+    ];
     this.#ranges.set(id, range);
     return range;
   }

@@ -2,6 +2,8 @@
 
 import { expect, test } from "vitest";
 import { z } from "zod";
+import { REQUEST_MARK } from "../../../src/database/engine/requests/proposals.js";
+import { encodeCommand } from "../../../src/database/ledger/entry-format.js";
 import type { TableKey } from "../../../src/database/tables/table-keys.js";
 import { defineDatabase, type IndexOptions, table } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
@@ -113,6 +115,36 @@ test("until the omitted rows are found, only the ranges that could span one wait
     { start: ["0", 0], end: ["az", 9] },
   ])
     await expect(queries.count(range, stale)).rejects.toThrow("still being built");
+});
+
+test("while a member has version 0.14.0, the other nodes find the omitted rows by themselves", async () => {
+  const machine = release({ unique: true });
+  const cluster = await testCluster({ size: 3, machine, logger: SILENT });
+  await cluster.node(1).commands.put(rowsWith("c", 1));
+  await cluster.tick(20);
+  cluster.crash(3);
+  const { raft, commands } = await cluster.leader();
+  const id = { session: "s".repeat(16), sequence: 1n, finishedBelow: 1n, knownRevision: raft.commit };
+  const declaration = JSON.stringify({ member: "3", indexes: [], backfills: [] });
+  await cluster.run(
+    raft.propose(encodeCommand({ ...id, parsedBy: REQUEST_MARK }, 0, "", "(declare)", declaration)),
+  );
+  await commands.put([[10, { tenant: "a" }]]);
+  const nodes = [cluster.node(1), cluster.node(2)];
+  for (const { queries, views } of nodes) {
+    await expect(queries.count({ prefix: ["a"] })).rejects.toThrow("would miss the row 10");
+    await expect(views.ofTenant("a")).rejects.toThrow("would miss the row 10");
+    expect(await queries.count({ prefix: ["c"] })).toBe(2);
+  }
+  await expect(commands.erase({ prefix: ["a"] })).rejects.toThrow("would miss the row 10");
+  await commands.put([
+    [10, { tenant: "a", at: 1 }],
+    [11, { tenant: "c" }],
+  ]);
+  for (const { queries } of nodes) {
+    expect(await queries.count({ prefix: ["a"] })).toBe(1);
+    await expect(queries.count({ prefix: ["c"] })).rejects.toThrow("would miss the row 11");
+  }
 });
 
 test("each index of a table finds its own omitted rows", async () => {
@@ -241,4 +273,27 @@ test.each<[Record<string, unknown>, string]>([
   const opening = node.views.select(isIndex === true ? { ...bounds, index: "byTenant" } : bounds);
   await expect(opening).rejects.toThrow(message);
   await expect(opening).rejects.toMatchObject({ code: "invalidArgument" });
+});
+
+test.each<[object, Row]>([
+  [{ key: "2" }, [2, {}]],
+  [{ key: ["a", "2"] }, [["a", 2], {}]],
+  [{ prefix: ["1"] }, [[1, 2], {}]],
+  [{ index: "byTenant", prefix: ["1"] }, [2, { tenant: 1, at: 5 }]],
+  [{ index: "byTenant", prefix: ["a"], start: ["a", "2027-01-08"] }, [2, { tenant: "a", at: new Date(9) }]],
+])("the view %j fails once a row shows that its string has lost its type", async (selection, row) => {
+  const { cluster, node } = await start([]);
+  const view = await node.views.select(selection);
+  await node.commands.put([row]);
+  await cluster.tick(2);
+  expect(() => view.tables).toThrow("where rows have another type");
+  await expect(node.views.select(selection)).rejects.toThrow("where rows have another type");
+});
+
+test.each([1n, "1"])("a view follows the rows with the prefix %o", async (tenant) => {
+  const { cluster, node } = await start([]);
+  const view = await node.views.select({ prefix: [tenant] });
+  await node.commands.put([[[tenant, 2], {}]]);
+  await cluster.tick(2);
+  expect(view.tables.rows.size).toBe(1);
 });

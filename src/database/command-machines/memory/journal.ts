@@ -24,8 +24,9 @@ import {
 } from "../../protocol/values/object-kinds.js";
 import { locate, type Place } from "../../protocol/values/value-path.js";
 import { Borrowed } from "./borrowed.js";
+import { hashOfLeaf, NetChanges } from "./net-changes.js";
 import { originOf, proxyOf } from "./proxies.js";
-import { readOnlyError, type Scope, type Writer } from "./scope.js";
+import { type Position, readOnlyError, type Scope, type Writer } from "./scope.js";
 import type { TrackedState } from "./tracked-state.js";
 
 /** A handler may append to a long string in every command, so only its length goes into the checksum. */
@@ -36,6 +37,8 @@ const PLACEHOLDERS: readonly unknown[] = Array.from({ length: 16 }, () => 0);
 export class Journal implements Scope, Writer {
   /** Covers the primitives that the command has stored, and the number of its changes. */
   checksum = 0;
+  /** See `NetChanges`. It is set by the commit. */
+  effectChecksum = 0;
   wasTypeChecked = false;
   /** What the handler sees for each object of the state that it has reached or added. */
   readonly #exposed = new Map<object, object>();
@@ -43,6 +46,7 @@ export class Journal implements Scope, Writer {
   /** The object in the state for each one that the handler holds without a proxy: those it added, and copies of bytes and dates. */
   #stored: Map<object, object> | undefined;
   #borrowed: Borrowed | undefined;
+  #netChanges: NetChanges | undefined;
   /** The handler's own objects, where it has stored them. */
   #adopted: Place[] | undefined;
   readonly #undo: (() => void)[] = [];
@@ -65,14 +69,14 @@ export class Journal implements Scope, Writer {
     return false;
   }
 
-  expose(stored: unknown): unknown {
+  expose(stored: unknown, parent?: Position, key?: unknown): unknown {
     if (!isObject(stored)) return stored;
     if (this.#hasEnded) return this.#exposeAfterEnd(stored);
     let exposed = this.#exposed.get(stored);
     if (exposed === undefined) {
       const kind = kindOf(stored);
       this.budget.allocate(sizeOf(stored, kind));
-      exposed = isLeaf(kind) ? this.#exposeLeaf(stored, kind) : proxyOf(stored, kind, this);
+      exposed = isLeaf(kind) ? this.#exposeLeaf(stored, kind) : proxyOf(stored, kind, this, parent, key);
       this.#exposed.set(stored, exposed);
     }
     return exposed;
@@ -112,6 +116,11 @@ export class Journal implements Scope, Writer {
     if (undo !== undefined) this.#undo.push(undo);
   }
 
+  wrote(container: Position, key: unknown, value: unknown): void {
+    this.#netChanges ??= new NetChanges();
+    this.#netChanges.set(container, key, value);
+  }
+
   beforeCommit(check: () => void): void {
     this.#checks.push(check);
   }
@@ -133,6 +142,9 @@ export class Journal implements Scope, Writer {
     } catch (error) {
       throw locate(error, this.#adopted ?? []);
     }
+    // In format 1, an object that a handler has kept can change without a write.
+    const ofWrites = hasFeature(this.format, "exactValues") ? this.#netChanges?.checksum() : this.checksum;
+    this.effectChecksum = (this.effectChecksum + (ofWrites ?? 0)) | 0;
     for (const change of this.#postponed) change();
     this.#isWritable = false;
   }
@@ -225,6 +237,7 @@ export class Journal implements Scope, Writer {
     if (isLeaf(kind)) {
       if (sizeOf(held, kind) !== sizeOf(stored, kind))
         throw notPlainData("a Uint8Array that was resized", held);
+      if (!isSameLeaf(held, stored)) this.effectChecksum = (this.effectChecksum + hashOfLeaf(held, 0)) | 0;
       this.onCommit(() => overwriteLeaf(stored, held));
       return;
     }

@@ -56,6 +56,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   readonly ledger = new Ledger(false);
   appliedIndex: LogIndex = 0n;
   changeChecksum = 0;
+  effectChecksum = 0;
   readonly initial: InitialRecorder;
   #state: TrackedState<State>;
   /** False while the state began with this program's `initial`, rather than with the log or a snapshot. */
@@ -104,6 +105,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   commit(): void {
     this.#journal?.commit();
     this.changeChecksum = (this.changeChecksum + (this.#journal?.checksum ?? 0)) | 0;
+    this.effectChecksum = (this.effectChecksum + (this.#journal?.effectChecksum ?? 0)) | 0;
   }
 
   rollback(): void {

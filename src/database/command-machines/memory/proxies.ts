@@ -16,10 +16,13 @@ import {
   shellOf,
 } from "../../protocol/values/object-kinds.js";
 import { Entries, FieldCollection, setCollection } from "./entries.js";
-import type { Scope, Writer } from "./scope.js";
+import type { Position, Scope, Writer } from "./scope.js";
 
 /** Reading this property of a proxy returns its handler. */
 export const HANDLER = Symbol("handler");
+
+/** Stands for the value of a deleted key in a checksum. */
+const DELETED = Symbol("deleted");
 
 /** Moving this many elements of an array counts as one step. */
 const MOVES_PER_STEP = 1_024;
@@ -27,21 +30,33 @@ const MOVES_PER_STEP = 1_024;
 const MAX_ARGUMENTS = 1_024;
 
 /** @param kind is not that of bytes or a date */
-export function proxyOf(target: object, kind: ObjectKind, scope: Scope): object {
-  if (kind === "object") return new ObjectHandler(target as Fields, scope).proxy;
-  if (kind === "array") return new ArrayHandler(target as Fields, scope).proxy;
-  return new CollectionHandler(target as Set<unknown>, kind === "set", scope).proxy;
+export function proxyOf(
+  target: object,
+  kind: ObjectKind,
+  scope: Scope,
+  parent?: Position,
+  key?: unknown,
+): object {
+  const handler =
+    kind === "object" || kind === "array"
+      ? handlerOf(target as Fields, scope)
+      : new CollectionHandler(target as Set<unknown>, kind === "set", scope);
+  handler.parent = parent;
+  handler.key = key;
+  return handler.proxy;
 }
 
-/** Returns the traps of an object or array, for a proxy that already exists. */
-export function handlerOf(target: Fields, scope: Scope, proxy: Fields): ObjectHandler {
+/** Returns the traps of an object or array. @param proxy is given if it already exists */
+export function handlerOf(target: Fields, scope: Scope, proxy?: Fields): ObjectHandler {
   return Array.isArray(target)
     ? new ArrayHandler(target, scope, proxy)
     : new ObjectHandler(target, scope, proxy);
 }
 
 /** Returns undefined unless the value is a proxy of a state. */
-export function originOf(value: unknown): { readonly target: object; readonly scope: Scope } | undefined {
+export function originOf(
+  value: unknown,
+): (Position & { readonly target: object; readonly scope: Scope }) | undefined {
   const handler = isObject(value) ? ((value as Fields)[HANDLER] as Handler<object> | undefined) : undefined;
   // An object can also inherit from a proxy.
   return handler?.proxy === value ? handler : undefined;
@@ -51,8 +66,10 @@ function unsupported(operation: string): TypeError {
   return new TypeError(`${operation} is not supported on the state: it must remain plain data`);
 }
 
-abstract class Handler<Target extends object> implements ProxyHandler<Target> {
+abstract class Handler<Target extends object> implements ProxyHandler<Target>, Position {
   readonly proxy: Target;
+  parent: Position | undefined;
+  key: unknown;
 
   constructor(
     readonly target: Target,
@@ -85,7 +102,7 @@ export class ObjectHandler extends Handler<Fields> {
     this.scope.work(1);
     const entries = this.#entries;
     if (entries === undefined ? Object.hasOwn(target, key) : entries.has(key))
-      return this.scope.expose(entries === undefined ? target[key] : entries.get(key));
+      return this.scope.expose(entries === undefined ? target[key] : entries.get(key), this, key);
     // Without this, a key from a caller could reach Object.prototype.
     if (key === "__proto__") return undefined;
     return Reflect.get(Object.getPrototypeOf(target) ?? NOTHING, key, target);
@@ -112,7 +129,7 @@ export class ObjectHandler extends Handler<Fields> {
     const value = this.entries.get(key);
     // `Object.keys` asks for every descriptor, and must not pay for a proxy of every value.
     return isObject(value)
-      ? { get: () => this.scope.expose(value), enumerable: true, configurable: true }
+      ? { get: () => this.scope.expose(value, this, key), enumerable: true, configurable: true }
       : { value, writable: true, enumerable: true, configurable: true };
   }
 
@@ -121,11 +138,13 @@ export class ObjectHandler extends Handler<Fields> {
     if (typeof key === "symbol") throw notPlainData("a symbol", key);
     writer.adopt(key);
     this.entries.set(key, writer.adopt(value, key), writer);
+    writer.wrote(this, key, value);
     return true;
   }
 
   deleteProperty(_: Fields, key: string | symbol): boolean {
-    this.entries.delete(key, this.scope.writer(this.target));
+    const writer = this.scope.writer(this.target);
+    if (this.entries.delete(key, writer)) writer.wrote(this, key, DELETED);
     return true;
   }
 
@@ -152,6 +171,7 @@ class ArrayHandler extends ObjectHandler {
     const writer = this.scope.writer(this.target);
     if (key === "length") {
       this.#resize(Number(value), this.#array.length, writer);
+      writer.wrote(this, key, Number(value));
       return Reflect.set(target, key, value);
     }
     if (isIndex(key))
@@ -185,6 +205,9 @@ class ArrayHandler extends ObjectHandler {
       () => removed && unsplice(array, from, items.length, removed, writer),
       count + items.length,
     );
+    const place = `${count} of ${array.length} from ${from}`;
+    if (count > 0) writer.wrote(this, place, DELETED);
+    for (const [at, item] of args.slice(2).entries()) writer.wrote(this, `${place} ${at}`, item);
     removed = array.splice(from, count, ...items);
     return removed.map((item) => this.scope.expose(item));
   }
@@ -315,13 +338,20 @@ function keys(this: ProxiedCollection): Generator<unknown> {
 }
 
 function values(this: ProxiedCollection): Generator<unknown> {
-  const { entries, scope } = this[HANDLER];
-  return entries.map((_, value) => scope.expose(value));
+  const handler = this[HANDLER];
+  const { entries, scope } = handler;
+  return entries.map((key, value) => scope.expose(value, handler, key));
 }
 
 function pairs(this: ProxiedCollection): Generator<[unknown, unknown]> {
-  const { entries, scope } = this[HANDLER];
-  return entries.map((key, value) => [scope.expose(key), scope.expose(value)]);
+  const handler = this[HANDLER];
+  const { entries, scope } = handler;
+  return entries.map((key, value) => [scope.expose(key), scope.expose(value, handler, key)]);
+}
+
+/** A checksum does not tell deleted objects apart, because that would cost as much as all that they refer to. */
+function primitiveOrNull(key: unknown): unknown {
+  return isObject(key) ? null : key;
 }
 
 const COLLECTION_METHODS = {
@@ -334,12 +364,18 @@ const COLLECTION_METHODS = {
   },
   delete(this: ProxiedCollection, key: unknown): boolean {
     const { entries, scope, target } = this[HANDLER];
-    return entries.delete(scope.storedFor(key), scope.writer(target));
+    const writer = scope.writer(target);
+    const isDeleted = entries.delete(scope.storedFor(key), writer);
+    if (isDeleted) writer.wrote(this[HANDLER], primitiveOrNull(key), DELETED);
+    return isDeleted;
   },
   clear(this: ProxiedCollection): void {
     const { entries, scope, target } = this[HANDLER];
     const writer = scope.writer(target);
-    for (const key of entries.keys()) entries.delete(key, writer);
+    for (const key of entries.keys()) {
+      entries.delete(key, writer);
+      writer.wrote(this[HANDLER], primitiveOrNull(key), DELETED);
+    }
   },
   forEach(
     this: ProxiedCollection,
@@ -354,14 +390,16 @@ const MAP_METHODS = {
   ...COLLECTION_METHODS,
   [Symbol.iterator]: pairs,
   get(this: ProxiedCollection, key: unknown): unknown {
-    const { entries, scope } = this[HANDLER];
+    const handler = this[HANDLER];
+    const { entries, scope } = handler;
     const stored = scope.storedFor(key);
-    return entries.has(stored) ? scope.expose(entries.get(stored)) : undefined;
+    return entries.has(stored) ? scope.expose(entries.get(stored), handler, stored) : undefined;
   },
   set(this: ProxiedCollection, key: unknown, value: unknown): unknown {
     const { entries, scope, target } = this[HANDLER];
     const writer = scope.writer(target);
     entries.set(writer.adopt(key), writer.adopt(value, key), writer);
+    writer.wrote(this[HANDLER], key, value);
     return this;
   },
 };
@@ -391,6 +429,7 @@ const SET_METHODS = {
     // A Set has no negative zero.
     const item = writer.adopt(value === 0 ? 0 : value);
     entries.set(item, item, writer);
+    writer.wrote(this[HANDLER], value, true);
     return this;
   },
 };

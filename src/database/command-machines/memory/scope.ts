@@ -1,12 +1,18 @@
 // What the proxies of a state in memory need from their owner: the journal of a running command or query.
 
+/** How user code has first reached an object of the state. */
+export interface Position {
+  readonly parent: Position | undefined;
+  readonly key: unknown;
+}
+
 export interface Scope {
   /** The format of typed machines in which the command runs. */
   readonly format: number;
   /** Whether code has asked a Map or Set for its type, as `isDeepStrictEqual` does. Native code takes a proxy for neither. */
   wasTypeChecked: boolean;
   /** Returns what user code sees in place of a value of the state. */
-  expose(stored: unknown): unknown;
+  expose(stored: unknown, parent?: Position, key?: unknown): unknown;
   /** The inverse of `expose`, for looking up a key. */
   storedFor(exposed: unknown): unknown;
   /** Counts steps against the budget of the command. */
@@ -29,6 +35,8 @@ export interface Writer {
    * @param slots the number of array elements that the change adds or that `undo` keeps
    */
   record(undo?: () => void, slots?: number): void;
+  /** Notes a write for the checksum of the command. @param value as the handler has passed it */
+  wrote(container: Position, key: unknown, value: unknown): void;
   /** Registers a check that can refuse the commit by throwing. */
   beforeCommit(check: () => void): void;
   onCommit(change: () => void): void;

@@ -19,8 +19,13 @@ export function finishedIndex(
 ): StoredIndex {
   const index = findIndex(catalog, spec);
   if (index?.state === "ready" && (!needsGaps || areGapsKnown(catalog, index))) return index;
-  interruption = new NotYetReadable(`the index ${name} of table ${spec.table} is still being built`);
-  throw interruption;
+  throw stillBeingBuilt(spec, name);
+}
+
+/** Returns the error to throw to the running handler or query. */
+export function stillBeingBuilt({ table }: IndexSpec, name: string): NotYetReadable {
+  interruption = new NotYetReadable(`the index ${name} of table ${table} is still being built`);
+  return interruption;
 }
 
 /** @throws NotYetReadable if the function has read an unfinished index, whatever it has returned or thrown */
