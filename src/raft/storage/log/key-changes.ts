@@ -11,7 +11,9 @@ export class KeyChanges {
   readonly cleared = new Set<GroupId>();
   /** The last change of each key. One without a record deletes it. */
   readonly pages = new Map<string, { readonly key: Buffer; readonly record: Buffer | undefined }>();
-  readonly written: PromiseWithResolvers<void> = Promise.withResolvers();
+  // The published declarations must compile with the target ES2023, which lacks the type `PromiseWithResolvers`.
+  readonly written: { promise: Promise<void>; resolve: () => void; reject: (error: unknown) => void } =
+    Promise.withResolvers();
 
   set(key: Buffer, record: Buffer | undefined): void {
     this.pages.set(key.toString("latin1"), { key, record });
