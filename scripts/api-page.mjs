@@ -19,8 +19,8 @@ const KINDS = { class: "Class", interface: "Interface", type: "Type", function: 
 const GUIDE = /^(README\.md|docs\/(library|database|store|operate)\/)/;
 /** A newcomer must be able to use the library with these pages and the reference alone. */
 const FIRST_GUIDES = ["state-machine", "services", "testing"].map((name) => `docs/library/${name}.md`);
-/** Options of TypeScript and Connect that those guides mention. */
-const FOREIGN_NAMES = ["allowImportingTsExtensions", "compressMinBytes", "requestGate"];
+/** Options of Connect that those guides mention. */
+const FOREIGN_NAMES = ["compressMinBytes", "requestGate"];
 const SNIPPET = /^```\w*\n.*?^```/gms;
 
 /** A user implements or calls most members of these, and so needs every type that they name. */
@@ -67,7 +67,7 @@ export function unexplainedNames(pages) {
       .get(path)
       .replace(SNIPPET, "")
       .match(/`[^`\n]+`/g);
-    const names = new Set(spans.join(" ").match(/\b[a-z]+[A-Z]\w*/g));
+    const names = new Set(spans.join(" ").match(/(?<!--)\b[a-z]+[A-Z]\w*/g));
     return [...names.difference(known)].map(
       (name) => `${path} uses \`${name}\`, which ${API_PAGE} lacks: link it, or the type that has it`,
     );
