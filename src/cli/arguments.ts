@@ -88,6 +88,13 @@ export function parseGroupId(text: string): bigint {
   return id;
 }
 
+export function keepIndexOption(): Option {
+  return new Option(
+    "--keep-index",
+    "for a state machine that cannot restore a snapshot under a higher index: do not skip the indexes of lost writes, which are then used again",
+  );
+}
+
 export function jsonOption(): Option {
   return new Option("--json", "print JSON instead of text");
 }

@@ -185,6 +185,11 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes>
     };
   }
 
+  /** @internal */
+  bodyAfterJump(body: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+    return body;
+  }
+
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     const records = readRecords(body);
     try {

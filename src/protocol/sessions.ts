@@ -39,6 +39,8 @@ export interface SessionLimits {
   readonly maxBytes: number;
   /** A session is forgotten when it has not been used for this many log entries. */
   readonly maxIdleEntries: number;
+  /** Multiples of this distance do not count as idle entries, because a restore or a recovery has skipped them. Default: all count. */
+  readonly skippedIndexes?: bigint;
   /** The limits for one session. Beyond them, it forgets its oldest results. */
   readonly maxResults: number;
   readonly maxBytesPerSession: number;
@@ -156,9 +158,10 @@ export class Sessions<Result extends { readonly length: number }> {
   /** Forgets the sessions that have been idle for too long at this log index. Call it before every command. */
   expire(index: bigint): void {
     if (index < this.#nextExpiry) return;
-    const idle = BigInt(this.limits.maxIdleEntries);
+    const { maxIdleEntries, skippedIndexes } = this.limits;
     for (const { lastIndex } of this.#sessions.values()) {
-      this.#nextExpiry = lastIndex + idle + 1n;
+      const idle = skippedIndexes === undefined ? index - lastIndex : (index - lastIndex) % skippedIndexes;
+      this.#nextExpiry = index - idle + BigInt(maxIdleEntries) + 1n;
       if (index < this.#nextExpiry) return;
       this.#forgetOldest();
     }

@@ -1,4 +1,4 @@
-// A recovered cluster uses the revisions and log indexes of lost writes again, so nothing may resume there in silence.
+// A recovered cluster lacks the writes that only the lost nodes had, so nothing may resume there in silence.
 
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";

@@ -14,7 +14,7 @@ export function requirePurpose({ rehearsal, restoredBefore, dryRun }: Purpose): 
   if (rehearsal === true || restoredBefore !== undefined || dryRun === true) return;
   throw usage(
     "say what this restore is for. For a copy, pass --rehearsal (rehearsal: true). To replace the cluster, so that its clients switch " +
-      "to the new one, pass the number of restores since this backup was taken, as in --restored-before 0 (restoredBefore: 0)",
+      "to the new one, pass the number of restores and recoveries since this backup was taken, as in --restored-before 0 (restoredBefore: 0)",
   );
 }
 
@@ -22,7 +22,7 @@ export function requirePurpose({ rehearsal, restoredBefore, dryRun }: Purpose): 
 export function requireRestoreCount({ restoredBefore, dryRun }: Purpose): void {
   if (restoredBefore !== undefined || dryRun === true) return;
   throw usage(
-    "pass the number of times that this group was restored since the backup was taken, as in --restored-before 0 (restoredBefore: 0), " +
+    "pass the number of times that this group was restored or recovered since the backup was taken, as in --restored-before 0 (restoredBefore: 0), " +
       "so that no fencing token is issued twice",
   );
 }

@@ -1,26 +1,30 @@
-// Chooses the log index at which a restored group continues. The positions of a typed machine's change feed are log indexes, so
-// those of the lost history must not be used again. Other state machines may have stored the backup's index in their state.
+// Chooses the log index at which a restored group continues.
 
 import { startsAsRecords } from "../../database/state/snapshot-body.js";
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
+import { indexAfterJumps } from "../../raft/runtime/snapshots/skipped-indexes.js";
 import type { BackupBody } from "./state-format.js";
+import { isBackupOfStore } from "./store-format.js";
 
-/** Three years at 10,000 writes a second. An index still fits into a `number` after 9,000 restores. */
-const SKIPPED_INDEXES = 1_000_000_000_000n;
+export interface IndexOptions {
+  /** The number of restores and recoveries since the backup was made. */
+  readonly restoredBefore?: number | undefined;
+  /** It concerns only a user's state machine, so that the other groups of its cluster still jump. */
+  readonly keepIndex?: boolean | undefined;
+}
 
-/**
- * @param restoredBefore the number of restores since the backup was made
- * @param usedIndex the highest index that the group is known to have reached
- */
+/** @param usedIndex the highest index that the group is known to have reached */
 export async function restoredIndex(
   backup: BackupBody,
-  restoredBefore = 0,
+  { restoredBefore = 0, keepIndex }: IndexOptions,
   usedIndex = 0n,
 ): Promise<LogIndex> {
   const { index } = backup.info;
-  for await (const chunk of backup.body()) {
-    if (!startsAsRecords(chunk)) break;
-    return maxOf(index, usedIndex) + BigInt(restoredBefore + 1) * SKIPPED_INDEXES;
-  }
-  return index;
+  const isKept = keepIndex === true && !(await isTyped(backup)) && !(await isBackupOfStore(backup));
+  return isKept ? index : indexAfterJumps(maxOf(index, usedIndex), restoredBefore + 1);
+}
+
+async function isTyped(backup: BackupBody): Promise<boolean> {
+  for await (const chunk of backup.body()) return startsAsRecords(chunk);
+  return false;
 }

@@ -3,9 +3,6 @@
 
 import type { SnapshotInfo } from "../../gen/raftnode/admin_pb.js";
 
-/** Limited because the store keeps a record of each restore. */
-export const MAX_RESTORED_BEFORE = 1_000;
-
 /** The readable part of a backup. */
 export interface BackupBody {
   readonly path: string;

@@ -1,6 +1,7 @@
 // The store's backup format. It verifies every record and gives a restored cluster new revisions.
 
 import { join } from "node:path";
+import { isIndexOfState } from "../../raft/runtime/snapshots/skipped-indexes.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import {
   bodyForNewStore,
@@ -10,9 +11,9 @@ import {
 } from "../../store/kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "../../store/kv/kv-state-machine.js";
 import { crc32 } from "../../util/checksum.js";
-import { shown } from "../../util/shown.js";
+import { checkRestoredBefore } from "../restored-before.js";
 import { damagedBackup, unreadableBackup, usage } from "./backup-error.js";
-import { type BackupBody, MAX_RESTORED_BEFORE, type StateFormat } from "./state-format.js";
+import type { BackupBody, StateFormat } from "./state-format.js";
 
 /** A summary of the contents of a backup of the built-in store. */
 export interface StoreContents {
@@ -31,14 +32,10 @@ const FRAME_HEAD_BYTES = 9;
  * @throws BackupError if that is out of range
  */
 export function storeFormat(restoredBefore = 0): StateFormat<StoreContents> {
-  if (!Number.isInteger(restoredBefore) || restoredBefore < 0 || restoredBefore > MAX_RESTORED_BEFORE) {
-    throw usage(
-      `restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, got ${shown(restoredBefore)}`,
-    );
-  }
+  checkRestoredBefore(restoredBefore, usage);
   return {
     describe: async (backup) => {
-      if (!(await startsWithHeader(backup))) return undefined;
+      if (!(await isBackupOfStore(backup))) return undefined;
       return withBackupErrors(backup, async () => {
         for await (const part of readSnapshot(backup.body())) {
           if (part.kind !== "header") continue;
@@ -52,7 +49,7 @@ export function storeFormat(restoredBefore = 0): StateFormat<StoreContents> {
       withBackupErrors(backup, async () => {
         const { index } = backup.info;
         for await (const part of readSnapshot(backup.body(onProgress))) {
-          if (part.kind !== "header" || part.state.appliedIndex === index) continue;
+          if (part.kind !== "header" || isIndexOfState(index, part.state.appliedIndex)) continue;
           const problem = `its state is at entry ${part.state.appliedIndex}, but its description says ${index}`;
           throw damagedBackup(backup.path, problem);
         }
@@ -66,7 +63,7 @@ export function storeFormat(restoredBefore = 0): StateFormat<StoreContents> {
 }
 
 /** A store whose header is damaged is not recognized, but then the checksum of the whole body fails. */
-async function startsWithHeader(backup: BackupBody): Promise<boolean> {
+export async function isBackupOfStore(backup: BackupBody): Promise<boolean> {
   let frame: { remaining: number; readonly checksum: number } | undefined;
   let checksum = 0;
   for await (const chunk of backup.body()) {

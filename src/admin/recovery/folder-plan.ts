@@ -17,13 +17,14 @@ import {
   memberIds,
 } from "../../raft/runtime/membership/membership.js";
 import type { MembershipRewrite, RewriteTarget } from "../../raft/storage/tools/membership-rewrite.js";
+import { type JumpRequest, withJumps } from "./plan-jumps.js";
 import { namedNodes, planRecovery, recordOf } from "./plan-recovery.js";
 import { RecoveryError, refusal, usage } from "./recovery-error.js";
 import { parseReports, reportOf, requireAllNodes } from "./survivor-report.js";
 
 type Addresses = ReadonlyMap<NodeId, string>;
 
-export interface RecoveryRequest {
+export interface RecoveryRequest extends JumpRequest {
   readonly group: GroupId | undefined;
   readonly lost: readonly NodeId[] | undefined;
   readonly survivors: readonly string[] | undefined;
@@ -50,14 +51,17 @@ export async function planFolder(folder: MembershipRewrite, request: RecoveryReq
     throw usage("give the address of this node in members, or omit members");
   const isSingle = request.group !== undefined || (folder.loaded.groups.size === 1 && !hasSurvivors);
   const plan = isSingle ? await planGroup(folder, request) : planProcess(folder, request);
-  const changed = [...plan.memberships].filter(
+  const changed = [...withJumps(folder, plan, request)].filter(
     ([group, after]) => !equals(MembershipRecordSchema, folder.logOf(group).membership, after),
   );
   return { ...plan, memberships: new Map(changed) };
 }
 
 /** Returns the addresses that a request gives to the survivors. */
-export function newAddresses({ members, address }: RecoveryRequest, nodeId: NodeId): Addresses {
+export function newAddresses(
+  { members, address }: Pick<RecoveryRequest, "members" | "address">,
+  nodeId: NodeId,
+): Addresses {
   return members ?? new Map(address === undefined ? [] : [[nodeId, address]]);
 }
 

@@ -33,11 +33,12 @@ import { PlacementClient } from "../../../src/store/client/client.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { members } from "../../cli/doctor/responses.js";
 import { replace, systemError } from "../../cli/surroundings.js";
-import { snapshotBytes } from "../../store/kv/support.js";
+import { inChunks, snapshotBytes } from "../../store/kv/support.js";
 import { addDesktopFiles } from "../../support/desktop-files.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
-import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "./backup-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { KEYS, newBackup, RESTORED_INDEX, restoreOptions, TERM } from "./backup-files.js";
 import { allParts, fakeClient, LEADER, type Parts, REVISION, type Store, servedFrom } from "./fake-client.js";
 
 function saveOptions(more: SaveBackupOptions = {}): SaveBackupOptions {
@@ -362,19 +363,17 @@ describe("restoring a backup", () => {
   /** Reads the complete state that a node would start with. */
   async function stateOf({ dataDir: folder, id, clusterId }: RestoreOptions) {
     const snapshots = await SnapshotFiles.open(join(folder, "snapshots"));
-    const log = await LmdbStorage.open({
-      dir: join(folder, "log"),
-      clusterId,
-      nodeId: BigInt(id),
-      snapshots,
-    });
-    const store = await KvStateMachine.open({ dir: join(folder, "kv") });
+    const dir = join(folder, "log");
+    const log = await LmdbStorage.open({ dir, clusterId, nodeId: BigInt(id), snapshots });
+    await using store = await KvStateMachine.open({ dir: join(folder, "kv") });
     const { storage, membership } = log;
     // A member that is added later receives this snapshot.
     const latest = snapshots.latest();
     const { snapshotId } = fromBinary(SnapshotDescriptorSchema, latest?.data ?? new Uint8Array());
     const reader = await snapshots.openRead(snapshotId);
-    expect(Buffer.from(await reader.read(0, reader.sizeBytes))).toEqual(await snapshotBytes(store));
+    await using added = await KvStateMachine.open({ dir: temporaryFolder() });
+    await added.restore(RESTORED_INDEX, inChunks(Buffer.from(await reader.read(0, reader.sizeBytes)), 100));
+    expect(await snapshotBytes(added)).toEqual(await snapshotBytes(store));
     await reader.close();
     const state = {
       raft: storage.initialState(),
@@ -386,7 +385,6 @@ describe("restoring a backup", () => {
       revision: store.revision,
       values: Array.from({ length: KEYS }, (_, at) => store.get(`key-${at}`)),
     };
-    await store.close();
     await log.close();
     return state;
   }
@@ -408,18 +406,18 @@ describe("restoring a backup", () => {
     const state = await stateOf(first);
     expect(state).toMatchObject({
       raft: {
-        hardState: { term: TERM, vote: 0n, commit: INDEX },
+        hardState: { term: TERM, vote: 0n, commit: RESTORED_INDEX },
         confState: { voters: [1n, 2n], learners: [] },
       },
       membership: {
-        index: INDEX,
+        index: RESTORED_INDEX,
         confState: { voters: [1n, 2n] },
         addresses: [...members].map(([id, address]) => ({ id, address })),
       },
-      first: INDEX + 1n,
-      last: INDEX,
-      snapshot: { index: INDEX, term: TERM, confState: { voters: [1n, 2n] } },
-      store: [INDEX, BigInt(KEYS)],
+      first: RESTORED_INDEX + 1n,
+      last: RESTORED_INDEX,
+      snapshot: { index: RESTORED_INDEX, term: TERM, confState: { voters: [1n, 2n] } },
+      store: [RESTORED_INDEX, BigInt(KEYS)],
     });
     // Clients of the old cluster may have seen revisions newer than the backup.
     expect(state.revision).toBeGreaterThan(REVISION + 1_000_000n);
@@ -450,7 +448,10 @@ describe("restoring a backup", () => {
     );
     expect(outcomes).toEqual(new Set(["locked", "usage", "folderNotEmpty"]));
     expect(readdirSync(folder).toSorted()).toEqual(["backup", "node"]);
-    expect(await stateOf(request)).toMatchObject({ last: INDEX, store: [INDEX, BigInt(KEYS)] });
+    expect(await stateOf(request)).toMatchObject({
+      store: [RESTORED_INDEX, BigInt(KEYS)],
+      last: RESTORED_INDEX,
+    });
   });
 
   test("accepts a folder that has only the files of a desktop", async () => {
@@ -460,7 +461,7 @@ describe("restoring a backup", () => {
     addDesktopFiles(data);
     const request = restoreOptions(data, { members });
     await restoreBackup(file, request);
-    expect(await stateOf(request)).toMatchObject({ last: INDEX });
+    expect(await stateOf(request)).toMatchObject({ last: RESTORED_INDEX });
   });
 
   test("rejects invalid or unsafe options and changes nothing", async () => {

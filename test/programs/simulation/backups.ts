@@ -112,7 +112,7 @@ export async function restore(dir: string, member: RestoredMember, backup: Backu
   const machine = await KvStateMachine.open({ dir: `${dir}/kv` });
   const run = { id: member.nodeId, number: 0 };
   const digest = digestOf(machine, digestAt(machine, machine.revision), state.revision);
-  observe({ type: "restoredStateIs", run, appliedIndex: machine.appliedIndex, digest });
+  observe({ type: "restoredStateIs", run, appliedIndex: info.index, digest });
   return machine;
 }
 

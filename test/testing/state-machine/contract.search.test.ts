@@ -53,6 +53,7 @@ const CAUSES: Readonly<Record<Mistake, string>> = {
   "stores the index of a restore first": "store the index 0 first and the new one last",
   "stores the index of a restore last, without 0 first": "store the index 0 first and the new one last",
   "never stores the index of a restore": "restore has not stored its index",
+  "keeps its index if a restore names a far higher one": "--keep-index",
   "has a durableIndex ahead of its disk": "durableIndex is ahead of the disk",
   "has no durableIndex": "durableIndex is missing",
   "stores nothing, and lacks inMemory": "set inMemory",

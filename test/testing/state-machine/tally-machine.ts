@@ -40,6 +40,7 @@ export type Mistake =
   | "stores the index of a restore first"
   | "stores the index of a restore last, without 0 first"
   | "never stores the index of a restore"
+  | "keeps its index if a restore names a far higher one"
   | "has a durableIndex ahead of its disk"
   | "has no durableIndex"
   | "stores nothing, and lacks inMemory"
@@ -133,7 +134,8 @@ export class TallyMachine implements StateMachine {
     for (const [key, count] of this.disk.rows())
       if (key.startsWith(STAGED)) restored.push([key.slice(STAGED.length), count]);
     this.#rows = new Map(quirk === "keeps old rows in restore" ? [...this.#rows, ...restored] : restored);
-    this.appliedIndex = appliedIndex;
+    if (quirk !== "keeps its index if a restore names a far higher one" || appliedIndex < 2n ** 32n)
+      this.appliedIndex = appliedIndex;
     const steps = [...this.#changes()].map((change) => new Map([change]));
     if (quirk === "restores in steps after storing the index 0")
       await this.#storeApart([new Map([[INDEX, "0"]]), ...steps]);

@@ -23,19 +23,19 @@ import {
 } from "../../../server/process/host-folder.js";
 import { forEachConcurrently } from "../../../util/for-each-concurrently.js";
 import { BackupError, usage } from "../backup-error.js";
-import { restoredIndex } from "../restored-index.js";
+import { type IndexOptions, restoredIndex } from "../restored-index.js";
 import { type BackupBody, type OnProgress, progressOf, type StateFormat } from "../state-format.js";
 import { BackupFile } from "./backup-file.js";
 import { buildFolder, emptyTarget } from "./target-folder.js";
 import { type BackupSummary, describeFile, verifyFile } from "./verify-backup.js";
 
 /** One member of the new cluster. */
-export interface RestoredMember {
+export interface RestoredMember extends IndexOptions {
   readonly nodeId: NodeId;
   readonly clusterId: string;
   /** The voters of the new cluster. No member of the old one is carried over. */
   readonly members: ReadonlyMap<NodeId, string>;
-  /** The number of restores since the backup was made. It is part of the bootstrap id. */
+  /** It is part of the bootstrap id. */
   readonly restoredBefore: number;
   /** The voters of each group, if they are not all of `members`. */
   readonly voters?: ReadonlyMap<GroupId, readonly NodeId[]> | undefined;
@@ -121,13 +121,13 @@ type RestoreGroup = (
 /** Creates the member's log in `folder`, and lets `fill` restore groups into it. */
 export async function withRestoredLog(
   folder: string,
-  { nodeId, clusterId, members, restoredBefore, voters }: RestoredMember,
+  { nodeId, clusterId, members, restoredBefore, keepIndex, voters }: RestoredMember,
   fill: (restoreGroup: RestoreGroup) => Promise<void>,
 ): Promise<void> {
   const logs = await GroupLogs.open({ dir: logFolder(folder), clusterId, nodeId, keepsFormat: true });
   const restoreGroup: RestoreGroup = async (id, backup, format, onProgress) => {
     const { term, checksum } = backup.info;
-    const index = await restoredIndex(backup, restoredBefore);
+    const index = await restoredIndex(backup, { restoredBefore, keepIndex });
     const own = [...members].filter(([member]) => voters?.get(id)?.includes(member) ?? true);
     const confState = newConfState({ voters: own.map(([member]) => member) });
     const addresses = own.map(([member, address]) => ({ id: member, address }));

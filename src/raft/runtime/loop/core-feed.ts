@@ -11,6 +11,7 @@ import type { NodeContext } from "../node-context.js";
 import type { SnapshotStore } from "../ports/snapshot-store.js";
 import type { Requests } from "../requests/requests.js";
 import type { Sleep } from "../sleep/sleep.js";
+import type { IndexJump } from "../snapshots/index-jump.js";
 import { releaseUnlessAccepted } from "../snapshots/snapshot-bodies.js";
 import type { Ticker } from "../ticker.js";
 import type { Inbox } from "./inbox.js";
@@ -30,6 +31,7 @@ export interface CoreFeedParts {
   readonly ticker: Ticker;
   readonly requests: Requests;
   readonly forming: Pick<FormingGuard, "holdsProposals">;
+  readonly indexJump: Pick<IndexJump, "isPending" | "review">;
   readonly snapshots: SnapshotStore;
   /** Undefined if the node never sleeps. */
   readonly sleep: Pick<Sleep, "around" | "isAsleep"> | undefined;
@@ -51,15 +53,17 @@ export class CoreFeed {
   }
 
   #feedAll(): void {
-    const { node, requests, forming, sleep, leaderLoss, loop } = this.parts;
+    const { node, requests, forming, indexJump, sleep, leaderLoss, loop } = this.parts;
     this.#feedMessages();
     this.#feedReports();
     // A message of the leader that is still queued would end the early election. A sleeping group waits in the queue.
     if (this.parts.inbox.size === 0 && sleep?.isAsleep !== true) leaderLoss.check();
     this.#feedTicks();
+    indexJump.review();
     // Group commit: proposals cannot be written before the write in flight ends, so they may share their messages too.
     const isCollecting = requests.prefersLargerBatch && loop.wakeAfterWrite();
-    requests.flush(node, loop.acceptsEntries && !isCollecting && !forming.holdsProposals);
+    const holdsProposals = forming.holdsProposals || indexJump.isPending;
+    requests.flush(node, loop.acceptsEntries && !isCollecting && !holdsProposals);
   }
 
   #feedMessages(): void {

@@ -29,6 +29,8 @@ export interface Membership {
   readonly addresses: ReadonlyMap<NodeId, string>;
   /** Identifies the group's initial members and state. Absent if the group's log records none. */
   readonly bootstrapId?: bigint;
+  /** @internal Set from a recovery until the group has jumped beyond the indexes of its lost writes. See `indexAfterJumps`. */
+  readonly pendingJumps?: number;
 }
 
 /** The index at which the log of a new cluster begins. It has no snapshot and no state. */
@@ -44,7 +46,7 @@ export function membershipOf(
   confState: ConfState,
   index: LogIndex,
   addresses: ReadonlyMap<NodeId, string>,
-  bootstrapId?: bigint,
+  { bootstrapId, pendingJumps }: Pick<Partial<MembershipRecord>, "bootstrapId" | "pendingJumps"> = {},
 ): Membership {
   const known = new Map<NodeId, string>();
   const membership = {
@@ -56,6 +58,7 @@ export function membershipOf(
     autoLeave: confState.autoLeave,
     addresses: known,
     ...(bootstrapId !== undefined && { bootstrapId }),
+    ...(pendingJumps !== undefined && { pendingJumps }),
   };
   for (const id of memberIds(membership)) {
     const address = addresses.get(id);
@@ -75,7 +78,7 @@ export function membershipAfter(
   context: Uint8Array,
 ): Membership {
   const addresses = new Map([...before.addresses, ...addressesIn(context)]);
-  return membershipOf(confState, index, addresses, before.bootstrapId);
+  return membershipOf(confState, index, addresses, before);
 }
 
 /** A change proposed by another program may carry a different kind of context, which yields no addresses. */
@@ -89,7 +92,7 @@ function addressesIn(context: Uint8Array): ReadonlyMap<NodeId, string> {
 
 export function fromRecord(record: MembershipRecord): Membership {
   const confState = record.confState ?? create(ConfStateSchema);
-  return membershipOf(confState, record.index, addressMap(record.addresses), record.bootstrapId);
+  return membershipOf(confState, record.index, addressMap(record.addresses), record);
 }
 
 export function toRecord(membership: Membership): MembershipRecord {
@@ -98,6 +101,7 @@ export function toRecord(membership: Membership): MembershipRecord {
     index: membership.index,
     addresses: addressList(membership.addresses),
     bootstrapId: membership.bootstrapId,
+    pendingJumps: membership.pendingJumps,
   });
 }
 

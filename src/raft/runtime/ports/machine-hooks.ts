@@ -31,6 +31,13 @@ export interface MachineHooks {
    */
   readonly reuseRestoreBuffer?: boolean | undefined;
 
+  /**
+   * Returns the body of a snapshot as the group continues with it after a recovery. A machine with this hook is trusted to restore it
+   * under a higher index. If absent, the body is unchanged, and the node first tries whether the machine can do that.
+   * @param jumps see `indexAfterJumps`
+   */
+  bodyAfterJump?(body: AsyncIterable<Uint8Array>, jumps: number): AsyncIterable<Uint8Array>;
+
   /** Called when disk space becomes short or sufficient again. The state machine may then keep less data that is not replicated. */
   spaceChanged?(state: SpaceState): void;
 }

@@ -100,6 +100,9 @@ export interface StateMachine {
    * it leaves a lower index, and a requested snapshot can have the index of the old state. Reading the body throws when the node
    * stops: let that error propagate, and the next start recovers as after a crash.
    *
+   * Take the index from the argument, never from the body. After a restore from a backup or a recovery, it differs from the one at
+   * which the snapshot was taken, and can be below the machine's own.
+   *
    * If it does not request the last chunk, the node fails, and first repeats the call with the index 0, so that the next start does
    * not serve what was stored. A trailer of less than 128 KiB is always in that chunk.
    */

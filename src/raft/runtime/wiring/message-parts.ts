@@ -108,6 +108,7 @@ export function createMessageParts(base: NodeBase, needs: Needs): MessageParts {
     ticker,
     requests,
     forming,
+    indexJump: state.indexJump,
     snapshots,
     sleep,
   });
@@ -206,7 +207,7 @@ function createSleep(
     ticker,
     peers: base.peers,
     isRemoved: () => base.isRemoved,
-    isBusy: () => state.comparison?.isBusy === true,
+    isBusy: () => state.comparison?.isBusy === true || state.indexJump.isPending,
     send,
   });
 }

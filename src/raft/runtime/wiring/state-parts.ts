@@ -8,6 +8,7 @@ import type { Standing } from "../comparison/standing.js";
 import { ApplyHandler } from "../loop/apply-handler.js";
 import type { PeerTransport } from "../ports/transport.js";
 import type { Requests } from "../requests/requests.js";
+import { IndexJump } from "../snapshots/index-jump.js";
 import { openBody, restoreFrom } from "../snapshots/snapshot-bodies.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
 import type { SlownessMonitor } from "../status/slowness-monitor.js";
@@ -18,6 +19,7 @@ export interface StateParts {
   readonly applyHandler: ApplyHandler;
   readonly applier: Applier;
   readonly snapshotting: Snapshotting;
+  readonly indexJump: IndexJump;
   /** Undefined if this replica does not compare its state with the other members. */
   readonly comparison: Comparison | undefined;
 }
@@ -59,5 +61,13 @@ export function createStateParts(base: NodeBase, needs: Needs): StateParts {
   );
   const snapshotting = createSnapshotting(base, applier, transport);
   const comparison = createComparison(base, { node, applier, standing, send, queue });
-  return { applyHandler, applier, snapshotting, comparison };
+  const indexJump = new IndexJump(base, {
+    stateMachine,
+    snapshots,
+    snapshotting,
+    applier,
+    standing,
+    failState,
+  });
+  return { applyHandler, applier, snapshotting, indexJump, comparison };
 }

@@ -2,6 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
+import { isIndexOfState } from "../../../raft/runtime/snapshots/skipped-indexes.js";
 import { copyAndSwap } from "../../../raft/storage/lmdb/copy-and-swap.js";
 import { encodeRow } from "../tables/buffered-table.js";
 import { type ChangePage, PAGE_CODEC, positionKey } from "../tables/change-pages.js";
@@ -49,9 +50,11 @@ export async function fillFromSnapshot(
   const unfinished = create(KvStoreStateSchema);
   for await (const part of readSnapshot(body)) {
     if (part.kind === "header") {
-      state = part.state;
-      if (state.appliedIndex === appliedIndex) continue;
-      throw new KvSnapshotInvalid(`the snapshot is as of ${state.appliedIndex}, expected ${appliedIndex}`);
+      state = { ...part.state, appliedIndex };
+      if (isIndexOfState(appliedIndex, part.state.appliedIndex)) continue;
+      throw new KvSnapshotInvalid(
+        `the snapshot is as of ${part.state.appliedIndex}, expected ${appliedIndex}`,
+      );
     }
     for (const row of part.kind === "changes" ? historyRows(part.page, arena) : [part.row]) {
       batch.push(row);

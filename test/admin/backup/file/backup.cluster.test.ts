@@ -31,7 +31,7 @@ import { startStore } from "../../../store/cluster.js";
 import { clientOf } from "../../../support/client.js";
 import { openFiles } from "../../../support/open-files.js";
 import { words } from "../../../support/words.js";
-import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "../backup-files.js";
+import { INDEX, KEYS, newBackup, RESTORED_INDEX, restoreOptions, TERM } from "../backup-files.js";
 
 /** Builds the first frame of a body: kind, length, checksum and payload. */
 function headerOnly(header: MessageInitShape<typeof KvSnapshotHeaderSchema>): Buffer {
@@ -272,11 +272,11 @@ test("a node can be restored from a snapshot file in a data folder", async () =>
   const membership = { members: [{ id: 1n, address: "127.0.0.1:1" }] };
   expect(backup).toMatchObject({
     kind: "node",
-    info: { index: INDEX, term: TERM, clusterId: "", membership },
+    info: { index: RESTORED_INDEX, term: TERM, clusterId: "", membership },
   });
   await backup.close();
   expect((await SnapshotFiles.open(join(folder, "first", "snapshots"))).latest()?.metadata?.index).toBe(
-    INDEX,
+    RESTORED_INDEX,
   );
 
   const data = join(folder, "second");
@@ -284,7 +284,10 @@ test("a node can be restored from a snapshot file in a data folder", async () =>
   const { center } = await startStore({ clusterId: "new", dataDir: data, members: undefined });
   expect(center.store.recordCount).toBe(BigInt(KEYS));
   // A sole voter campaigns at once.
-  expect(center.node.status()).toMatchObject({ term: TERM + 1n, firstIndex: INDEX + 1n });
+  expect(center.node.status()).toMatchObject({
+    term: TERM + 1n,
+    firstIndex: RESTORED_INDEX + (RESTORED_INDEX - INDEX) + 1n,
+  });
   const client = clientOf(formatAddress(center.address));
   // Other nodes use the origin to check that they were restored the same way.
   const { stateOrigin } = await client.metrics(formatAddress(center.address));

@@ -108,7 +108,7 @@ describe("one group among others", () => {
   }
 
   test.each([0n, 7n])(
-    "rewriting group %d leaves the other groups' memberships unchanged",
+    "rewriting group %d under a new cluster id keeps the other groups' members, and lets all groups jump",
     async (changed) => {
       const dir = await stoppedGroups();
       await rewriteTo(dir, { group: changed, members: ALONE, newClusterId: "reborn" });
@@ -117,9 +117,10 @@ describe("one group among others", () => {
         const log = await openGroup(logs, groupId);
         expect(contents(log)).toEqual(numbered(2, 20, 3));
         expect(log.storage.initialState(), `group ${groupId}`).toMatchObject({
-          hardState: { term: groupId === changed ? 4n : 3n, commit: 15n },
+          hardState: { term: 4n, commit: 15n },
           confState: { voters: groupId === changed ? [1n] : [1n, 2n, 3n] },
         });
+        expect(log.membership.pendingJumps).toBe(1);
       }
     },
   );

@@ -1,0 +1,222 @@
+// Moves a recovered group beyond the indexes of its lost writes. `recover` only notes that in the membership, because it cannot run
+// the program's state machine. Until the jump, a replica appends no command and serves no linearizable read.
+//
+// A leader that has applied its whole log takes a snapshot, copies it under a far higher index, and installs the copy as if it had
+// received it. That clears the note. It then wins the next election, and sends the copy to the others. For Raft, the leader has only
+// appended empty entries in its own term, so any leader may do it, and another one takes over if it dies.
+// See docs/internals/decisions/0030.
+
+import { create, toBinary } from "@bufbuild/protobuf";
+import { type Snapshot, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records/raft_pb.js";
+import { crc32 } from "../../../util/checksum.js";
+import type { Clock } from "../../../util/clock.js";
+import { TaskQueue } from "../../../util/task-queue.js";
+import { snapshotPosition } from "../../core/messages.js";
+import type { RawNode } from "../../core/raw-node.js";
+import type { LogIndex } from "../../core/types.js";
+import type { Applier } from "../apply/applier.js";
+import { confStateOf, toRecord } from "../membership/membership.js";
+import type { Peers } from "../membership/peers.js";
+import type { NodeContext } from "../node-context.js";
+import type { HookedMachine } from "../ports/machine-hooks.js";
+import type { SnapshotReader, SnapshotStore } from "../ports/snapshot-store.js";
+import { chunksOf } from "./restore-body.js";
+import { cannotJump, indexAfterJumps } from "./skipped-indexes.js";
+import { descriptorOf, openBody, restoreFrom } from "./snapshot-bodies.js";
+import type { Snapshotting } from "./snapshotting.js";
+
+/** All groups of a process may jump at once, and each needs file descriptors and space for its snapshots. */
+const MAX_CONCURRENT_COPIES = 16;
+
+/** The groups of a process share a clock. */
+const queues = new WeakMap<Clock, TaskQueue>();
+
+export interface IndexJumpContext extends Pick<NodeContext, "clock" | "logger" | "wake"> {
+  readonly node: RawNode;
+  readonly peers: Pick<Peers, "membership">;
+  readonly hasEnded: boolean;
+}
+
+export interface IndexJumpParts {
+  readonly stateMachine: HookedMachine;
+  readonly snapshots: SnapshotStore;
+  readonly snapshotting: Pick<Snapshotting, "take">;
+  readonly applier: Pick<Applier, "between">;
+  readonly standing: { readonly isQuarantined: boolean };
+  /** Stops the node, which then does not save its state. */
+  readonly failState: (cause: unknown) => void;
+}
+
+/** A body that the store has received, and that is not installed yet. */
+interface Copy {
+  /** The index of the state in it. */
+  readonly index: LogIndex;
+  readonly descriptor: SnapshotDescriptor;
+}
+
+export class IndexJump {
+  #copying: Promise<void> | undefined;
+  #copy: Copy | undefined;
+  /** The term in which this node has given up its leadership to jump. */
+  #jumpedInTerm: bigint | undefined;
+
+  constructor(
+    private readonly context: IndexJumpContext,
+    private readonly parts: IndexJumpParts,
+  ) {}
+
+  get isPending(): boolean {
+    return this.context.peers.membership.pendingJumps !== undefined;
+  }
+
+  /** Called in every cycle. */
+  review(): void {
+    if (this.#copy !== undefined && !this.#isCurrent(this.#copy.index)) this.#discard(this.#copy);
+    if (!this.isPending) this.#campaignAfterJump();
+    else if (!this.#mayJump || this.#copying !== undefined) return;
+    else if (this.#copy === undefined) this.#copying = this.#prepare();
+    else this.#jump(this.#copy);
+  }
+
+  /** Resolves when the snapshot store is no longer in use. The node must have ended. */
+  async idle(): Promise<void> {
+    await this.#copying;
+  }
+
+  /** Every later leader then has the same state. A quarantined state must not replace that of the others. */
+  get #mayJump(): boolean {
+    const { role, log } = this.context.node.raft;
+    const isSettled = log.applied === log.lastIndex() && log.persisted === log.lastIndex();
+    return role.kind === "leader" && isSettled && !this.parts.standing.isQuarantined;
+  }
+
+  /** Whether the state at `index` is still the latest. Later elections add only empty entries, so a long copy survives them. */
+  #isCurrent(index: LogIndex): boolean {
+    const { log } = this.context.node.raft;
+    if (!this.isPending || this.context.hasEnded || index + 1n < log.firstIndex()) return false;
+    const later = log.entriesFrom(index + 1n, Number.POSITIVE_INFINITY, {
+      canAsync: false,
+      purpose: "other",
+    });
+    return later.every(({ data }) => data.length === 0);
+  }
+
+  async #prepare(): Promise<void> {
+    const { clock, node } = this.context;
+    const index = node.raft.log.applied;
+    const queue = queues.get(clock) ?? new TaskQueue(MAX_CONCURRENT_COPIES);
+    queues.set(clock, queue);
+    try {
+      this.#copy = await queue.add(() => this.#copyState(index));
+    } catch (error) {
+      // A stop, or the snapshot of another leader, interrupts the work.
+      if (this.#isCurrent(index)) this.parts.failState(cannotJump("recovery", error));
+    }
+    this.#copying = undefined;
+    this.context.wake();
+  }
+
+  /** Returns undefined if the state is no longer at `index`. */
+  async #copyState(index: LogIndex): Promise<Copy | undefined> {
+    const { stateMachine, snapshots, snapshotting } = this.parts;
+    if (!this.#isCurrent(index)) return undefined;
+    const snapshot = await snapshotting.take();
+    if (snapshotPosition(snapshot).index !== index) return undefined;
+    const body = await openBody(snapshot, snapshots);
+    try {
+      if (stateMachine.bodyAfterJump === undefined && !(await this.#rehearse(snapshot))) return undefined;
+      return { index, descriptor: await this.#copyBody(snapshot, body) };
+    } finally {
+      await body.close();
+    }
+  }
+
+  /**
+   * A jump cannot be undone, so a user's machine first shows that it restores a snapshot under another index. The last entry has no
+   * command, so the state is also right for the index before it, and a failure or a crash leaves the state within the log.
+   * @returns false if the state has changed since the snapshot
+   */
+  #rehearse(snapshot: Snapshot): Promise<boolean> {
+    const { stateMachine, snapshots, applier, failState } = this.parts;
+    const { index } = snapshotPosition(snapshot);
+    const restore = async (): Promise<boolean> => {
+      const body = await openBody(snapshot, snapshots);
+      const { appliedIndex } = stateMachine;
+      if (!this.#isCurrent(index)) return body.close().then(() => false);
+      try {
+        const earlier = create(SnapshotSchema, { data: snapshot.data, metadata: { index: index - 1n } });
+        await restoreFrom(earlier, body, stateMachine);
+        await stateMachine.apply([], appliedIndex);
+        return true;
+      } catch (error) {
+        // The state may be half restored, so nothing more may be applied.
+        failState(cannotJump("recovery", error));
+        return false;
+      }
+    };
+    return new Promise((resolve, reject) => {
+      applier.between(
+        () => restore().then(resolve, reject),
+        () => resolve(false),
+      );
+    });
+  }
+
+  /** A snapshot that the store creates is the latest at once, and could be sent to a peer. One that it receives waits to be installed. */
+  async #copyBody(snapshot: Snapshot, body: SnapshotReader): Promise<SnapshotDescriptor> {
+    const snapshotId = `${descriptorOf(snapshot).snapshotId}-jump`;
+    const descriptor = create(SnapshotDescriptorSchema, { snapshotId });
+    for await (const chunk of this.#chunksAfterJump(body)) {
+      descriptor.sizeBytes += BigInt(chunk.length);
+      descriptor.crc32 = crc32(chunk, descriptor.crc32);
+    }
+    const receiver = await this.parts.snapshots.receive(descriptor);
+    try {
+      for await (const chunk of this.#chunksAfterJump(body))
+        await receiver.write(receiver.receivedBytes, chunk);
+    } catch (error) {
+      await receiver.suspend();
+      throw error;
+    }
+    await receiver.finish();
+    return descriptor;
+  }
+
+  async *#chunksAfterJump(body: SnapshotReader): AsyncGenerator<Uint8Array> {
+    const { pendingJumps = 1 } = this.context.peers.membership;
+    const chunks = chunksOf(body, false);
+    for await (const chunk of this.parts.stateMachine.bodyAfterJump?.(chunks, pendingJumps) ?? chunks) {
+      if (this.context.hasEnded) throw new Error("the node stopped");
+      yield chunk;
+    }
+  }
+
+  #jump(copy: Copy): void {
+    const { node, peers, logger } = this.context;
+    const { pendingJumps = 1, ...members } = peers.membership;
+    const { log, term } = node.raft;
+    const from = log.lastIndex();
+    const index = indexAfterJumps(from, pendingJumps);
+    const membership = toRecord({ ...members, index });
+    const data = toBinary(SnapshotDescriptorSchema, { ...copy.descriptor, membership });
+    const metadata = { index, term, confState: confStateOf(members) };
+    if (!node.restoreAsLeader(create(SnapshotSchema, { data, metadata }))) return;
+    this.#copy = undefined;
+    this.#jumpedInTerm = node.raft.term;
+    logger.info({ from, index }, "the recovered group skips the indexes that its lost writes may have had");
+  }
+
+  #discard({ descriptor }: Copy): void {
+    this.#copy = undefined;
+    this.parts.snapshots.release?.(descriptor.snapshotId);
+  }
+
+  /** The group has no leader, so there is no need to wait for an election timeout. */
+  #campaignAfterJump(): void {
+    if (this.#jumpedInTerm === undefined) return;
+    const { node } = this.context;
+    if (node.raft.term === this.#jumpedInTerm && node.raft.role.kind === "follower") node.campaign();
+    this.#jumpedInTerm = undefined;
+  }
+}

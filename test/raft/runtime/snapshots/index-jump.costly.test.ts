@@ -1,0 +1,136 @@
+// After a recovery, a group skips the indexes of its lost writes, whichever node is killed meanwhile.
+
+import { describe, expect, test } from "vitest";
+import type { NodeId } from "../../../../src/raft/core/types.js";
+import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
+import { ELECTION_MS, Group, type Station, TICK_MS } from "../../../support/node-harness.js";
+import { bytesOf, NotebookMachine } from "../../../support/node-machine.js";
+
+const JUMP = 1_000_000_000_000n;
+
+/** Returns a group as `recover` leaves it. If it has a voter to spare, that one lacks the last command. */
+async function recovered(ids: readonly NodeId[]): Promise<Group> {
+  const group = await Group.of(ids);
+  const { id: leader } = await group.elect();
+  await group.propose(leader, "a");
+  const spare = ids.filter((id) => id !== leader).slice(1);
+  const stopped = spare.map((id) => group.crash(id));
+  await group.propose(leader, "b");
+  stopped.push(...group.stations.map(({ id }) => group.crash(id)));
+  for (const station of stopped) {
+    const log = station.log.afterCrash();
+    await group.settled(log.saveMembership({ ...log.membership, pendingJumps: 1 }), 0);
+    await group.restart({ ...station, log });
+  }
+  return group;
+}
+
+/** Calls `onStep` after each change of what the log, the state machine or the snapshot store would keep in a crash. */
+function watchSteps({ events, snapshots }: Station, onStep: () => void): void {
+  events.push = (event = "") => {
+    if (/^(durable|applied|restored) /.test(event)) onStep();
+    return 0;
+  };
+  const [create, install] = [snapshots.create.bind(snapshots), snapshots.install.bind(snapshots)];
+  snapshots.create = (...given) => create(...given).finally(onStep);
+  snapshots.install = (snapshot) => install(snapshot).finally(onStep);
+  snapshots.beforeWrite = onStep;
+}
+
+/** Kills a node, and returns a function that starts it on what its disk has now. The dead one can no longer change that. */
+function kill(group: Group, id: NodeId, isInMemory: boolean): () => Promise<Station> {
+  const station = group.crash(id);
+  const log = station.log.afterCrash();
+  const machine = isInMemory ? new NotebookMachine() : station.machine.afterCrash();
+  const snapshots = new MemorySnapshots();
+  for (const [name, body] of station.snapshots.bodies) snapshots.bodies.set(name, body);
+  const latest = station.snapshots.latest();
+  return async () => {
+    if (latest !== undefined) await snapshots.install(latest);
+    return group.restart({ ...station, log, machine, snapshots });
+  };
+}
+
+/** Offers a new command to each leader at every tick, and returns those that are acknowledged, by their indexes. */
+function writer(group: Group) {
+  const acknowledged = new Map<bigint, string>();
+  let count = 0;
+  const writeWhile = async (isWanted: (ticks: number) => boolean): Promise<void> => {
+    for (let ticks = 0; ticks < 300 && isWanted(ticks); ticks += 1) {
+      for (const { node } of group.stations.filter((station) => station.node.isLeader)) {
+        const text = `new ${count++}`;
+        node.propose(bytesOf(text)).then(
+          ({ index }) => acknowledged.set(index, text),
+          () => {},
+        );
+      }
+      await group.clock.advance(TICK_MS);
+    }
+  };
+  return { acknowledged, writeWhile };
+}
+
+/** Returns false if the group has acknowledged a write before that step. */
+async function killAtStep(ids: readonly NodeId[], step: number, downTicks: number, isInMemory: boolean) {
+  const group = await recovered(ids);
+  const { acknowledged, writeWhile } = writer(group);
+  let restart: (() => Promise<Station>) | undefined;
+  let steps = 0;
+  for (const station of group.stations) {
+    watchSteps(station, () => {
+      if (steps++ === step) restart = kill(group, station.id, isInMemory);
+    });
+  }
+  await writeWhile(() => restart === undefined && acknowledged.size === 0);
+  if (restart === undefined) return false;
+  await writeWhile((ticks) => ticks < downTicks);
+  await restart();
+  const { size } = acknowledged;
+  await writeWhile(() => acknowledged.size === size);
+  await group.clock.advance(2 * ELECTION_MS);
+
+  const where = `a kill at step ${step}`;
+  const [first = [], ...others] = group.stations.map(({ machine }) => machine.commands);
+  expect(acknowledged.size, where).toBeGreaterThan(size);
+  expect(first.slice(0, 2), where).toEqual(["a", "b"]);
+  expect(first, where).toEqual([...new Set(first)]);
+  expect(first, where).toEqual(expect.arrayContaining([...acknowledged.values()]));
+  for (const other of others) expect(other, where).toEqual(first);
+  for (const index of acknowledged.keys()) expect(index / JUMP, where).toBe(1n);
+  for (const { node } of group.stations)
+    expect([node.failure, node.isQuarantined], where).toEqual([undefined, false]);
+  return true;
+}
+
+describe.each([
+  { ids: [1n], downTicks: 0, isInMemory: false },
+  { ids: [1n], downTicks: 0, isInMemory: true },
+  { ids: [1n, 2n], downTicks: 0, isInMemory: false },
+  { ids: [1n, 2n], downTicks: 0, isInMemory: true },
+  { ids: [1n, 2n, 3n], downTicks: 30, isInMemory: false },
+])("voters $ids, down for $downTicks ticks, in memory: $isInMemory", ({ ids, downTicks, isInMemory }) => {
+  test("a kill at any step of the jump loses no write, and uses no index again", async () => {
+    let step = 0;
+    while (await killAtStep(ids, step, downTicks, isInMemory)) step += 1;
+    expect(step).toBeGreaterThan(8);
+  });
+});
+
+test("a linearizable read waits for the jump", async () => {
+  const group = await recovered([1n]);
+  const { node, machine } = group.at(1n);
+  const read = node.readIndex().then(() => machine.appliedIndex);
+  await group.settled(read);
+  expect(await read).toBeGreaterThan(JUMP);
+  await group.stop();
+});
+
+test("a node that stops during the jump releases its state and its snapshots", async () => {
+  const group = await recovered([1n, 2n]);
+  const copying = Promise.withResolvers<void>();
+  for (const { snapshots } of group.stations) snapshots.beforeWrite = () => copying.promise;
+  await group.elect();
+  await group.clock.advance(ELECTION_MS);
+  group.clock.after(TICK_MS, copying.resolve);
+  await group.stop();
+});
