@@ -7,6 +7,7 @@ import { createComparison } from "../comparison/create-comparison.js";
 import type { Standing } from "../comparison/standing.js";
 import { ApplyHandler } from "../loop/apply-handler.js";
 import type { PeerTransport } from "../ports/transport.js";
+import type { Receipts } from "../receipts/receipts.js";
 import type { Requests } from "../requests/requests.js";
 import { IndexJump } from "../snapshots/index-jump.js";
 import { openBody, restoreFrom } from "../snapshots/snapshot-bodies.js";
@@ -52,7 +53,7 @@ export function createStateParts(base: NodeBase, needs: Needs): StateParts {
       stateMachine,
       membership: () => peers.membership,
       openBody: (snapshot) => openBody(snapshot, snapshots),
-      restore: (snapshot, body) => restoreFrom(snapshot, body, stateMachine, options.keyedWrites?.receipts),
+      restore: (snapshot, body) => restoreFrom(snapshot, body, stateMachine, receiptsOf(base)),
       observer: applyHandler,
       maxBatchEntries: settings.limits.maxApplyBatchEntries,
       applyMonitor,
@@ -70,4 +71,16 @@ export function createStateParts(base: NodeBase, needs: Needs): StateParts {
     failState,
   });
   return { applyHandler, applier, snapshotting, indexJump, comparison };
+}
+
+/** The node may end during the import, and must not call its state machine then. The next start restores the state. */
+function receiptsOf(base: NodeBase): Pick<Receipts, "import"> | undefined {
+  const receipts = base.options.keyedWrites?.receipts;
+  if (receipts === undefined) return undefined;
+  return {
+    async import(index, body) {
+      await receipts.import(index, body);
+      if (base.hasEnded) throw new Error("the node stopped while it imported the receipts of a snapshot");
+    },
+  };
 }
