@@ -10,6 +10,7 @@ import { Random } from "../time/random.js";
 import { Process } from "../time/scheduler.js";
 import { Trace } from "../time/trace.js";
 import { VirtualTime } from "../time/virtual-time.js";
+import { RepeatedWrites, type SendWrite } from "./repeated-writes.js";
 import { SharedGuard } from "./shared-guard.js";
 
 /** The wall-clock time at which every test cluster starts. */
@@ -25,6 +26,7 @@ export class World {
   readonly network = new MemoryNetwork(this.clock);
   readonly trace = new Trace();
   readonly guard = new SharedGuard();
+  readonly repeatedWrites = new RepeatedWrites();
   readonly running = new Map<NodeId, RaftNode>();
   /** The receipts of each node, as of its last start. */
   readonly receipts = new Map<NodeId, Receipts>();
@@ -40,6 +42,8 @@ export class World {
     options: CommandOptions | undefined,
     send: SendCommand,
   ): Promise<unknown> => send(input, options);
+  /** Wraps the function by which a node writes to a state machine of the user's own. */
+  aroundWrite = (send: SendWrite): SendWrite => send;
   /** Receives the exceptions of `whileLeader` tasks, which a node only logs. */
   onTaskError: (error: unknown) => void = () => {};
   onMigrationError: (error: unknown) => void = () => {};

@@ -12,10 +12,10 @@ import type { Random } from "../time/random.js";
 import { Finding } from "./failure.js";
 import { differences, type StateView, viewOf } from "./state-view.js";
 
-const KEYED_SHARE = 0.3;
-/** Far fewer than the ledger retains. */
-const MAX_CALLS = 100;
-const MAX_AGE_MS = 12 * 3_600_000;
+export const KEYED_SHARE = 0.3;
+/** Far fewer than the results that a group keeps. */
+export const MAX_CALLS = 100;
+export const MAX_AGE_MS = 12 * 3_600_000;
 
 interface SentCommand {
   readonly name: string;

@@ -40,7 +40,8 @@ export interface SimulationReport {
 
 /**
  * Runs a workload against a cluster with crashes, partitions, message loss, snapshots and membership changes, once for each seed.
- * It checks that no handler throws, that replicas and snapshots agree, and that the invariant holds after every command.
+ * It checks that no handler throws, that replicas and snapshots agree, and that the invariant holds after every command. It gives
+ * some writes an idempotency key, and checks that a later retry gets the first outcome.
  *
  * @example
  * await simulate({

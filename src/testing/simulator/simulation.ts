@@ -21,6 +21,7 @@ import { Mistakes } from "./mistakes.js";
 import { type Inspector, inspector, Recording, type Step } from "./recording.js";
 import { Retries } from "./retries.js";
 import { shortened } from "./state-view.js";
+import { isResultLost, WriteRetries } from "./write-retries.js";
 
 /** The argument of a workload. */
 export interface WorkloadContext<N> {
@@ -123,7 +124,8 @@ export class Simulation<Subject> {
       comparison: { mode: "report" },
     } as const;
     const mistakes = new Mistakes(world, world.random.fork("mistakes"));
-    const retries = new Retries(world, world.random.fork("retries"));
+    const keys = world.random.fork("retries");
+    const retries = { commands: new Retries(world, keys), writes: new WriteRetries(world, keys) };
     const cluster = await TestCluster.start(
       mistakes.wrap(this.#recording.observe(this.releases)),
       settings,
@@ -175,19 +177,26 @@ export class Simulation<Subject> {
     }
   }
 
-  async #runRetries(cluster: TestCluster<TestNode>, retries: Retries, random: Random): Promise<void> {
+  async #runRetries(
+    cluster: TestCluster<TestNode>,
+    retries: { readonly commands: Retries; readonly writes: WriteRetries },
+    random: Random,
+  ): Promise<void> {
     while (!this.#isOver()) {
       await cluster.run(delay(this.#world.clock, random.between(0, 2 * MAX_PAUSE_MS)));
-      const replicas = cluster.nodes.filter((node) => node instanceof TestReplica);
-      if (replicas.length === 0) continue;
-      await retries.retryOn(random.pick(replicas)).catch((error: unknown) => {
-        if (!isCausedByFault(error)) throw error;
+      if (cluster.nodes.length === 0) continue;
+      const node = random.pick(cluster.nodes);
+      const retry =
+        node instanceof TestReplica ? retries.commands.retryOn(node) : retries.writes.retryOn(node);
+      await retry.catch((error: unknown) => {
+        const mayLoseResult = !(node instanceof TestReplica);
+        if (!isCausedByFault(error) && !(mayLoseResult && isResultLost(error))) throw error;
       });
     }
   }
 
   #isExpected(error: unknown): boolean {
-    return isCausedByFault(error) || this.releases.next.isRejection(error);
+    return isCausedByFault(error) || isResultLost(error) || this.releases.next.isRejection(error);
   }
 
   #isOver(): boolean {

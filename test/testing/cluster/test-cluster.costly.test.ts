@@ -353,3 +353,14 @@ test("a command that overflows the stack fails alone, also in a replay", async (
   await cluster.restart(2);
   expect(await cluster.node(2).queries.count()).toBe(2);
 });
+
+test("some writes with a key are sent twice, and each is applied once", async () => {
+  await using cluster = await testCluster({ machine: list });
+  const leader = await cluster.leader();
+  for (const [at, command] of [..."abcdef"].entries()) {
+    const { result } = await cluster.node(1 + (at % 2)).write(command, { idempotencyKey: command });
+    expect(String(result)).toBe(`${at + 1}`);
+  }
+  expect(await leader.read(({ state }) => state.items.join(""))).toBe("abcdef");
+  expect(leader.raft.metrics.counters.proposalsRepeated).toBe(2);
+});

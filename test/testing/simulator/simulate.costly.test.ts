@@ -14,6 +14,7 @@ import type {
   StateMachine,
   StateMachineSnapshot,
 } from "../../../src/raft/runtime/ports/state-machine.js";
+import type { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { intercept } from "../../../src/testing/cluster/intercept.js";
 import {
   type MachineContext,
@@ -349,4 +350,17 @@ test("every run has crashes, partitions, snapshot transfers and membership chang
     /voters \[1, 2, 3, 4\].*voters \[\d, \d, \d\]/s,
   ];
   for (const kind of kinds) expect(events.join("\n")).toMatch(kind);
+});
+
+test("some writes get an idempotency key, and their later retries are not applied", async () => {
+  const nodes: RaftNode[] = [];
+  await simulate({
+    machine: list,
+    seeds: [3],
+    steps: 40,
+    onOpen: ({ raft }) => void nodes.push(raft),
+    workload: ({ node, step }) => node.write(`c${step}`),
+    invariant: ({ state: { items } }) => new Set(items).size === items.length,
+  });
+  expect(nodes.some(({ metrics }) => metrics.counters.proposalsRepeated > 0)).toBe(true);
 });
