@@ -19,6 +19,11 @@ export const SEARCHES = {
     count: 60,
     command: (first, count) => `npm run simulate -- --theme own-parts --from ${first} --seeds ${count}`,
   },
+  "keyed-writes": {
+    share: 1,
+    count: 60,
+    command: (first, count) => `npm run simulate -- --theme keyed-writes --from ${first} --seeds ${count}`,
+  },
   operator: {
     share: 4,
     count: 4,

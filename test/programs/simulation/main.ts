@@ -12,8 +12,8 @@ import { DATABASE_MUTANTS } from "./database/mutants.js";
 import { DATABASE_THEME, simulateDatabase, VIEWS_THEME } from "./database/simulation.js";
 import { VIEW_MUTANTS } from "./database/views/mutants.js";
 import { MUTANTS as STORE_MUTANTS } from "./mutants.js";
-import { OWN_PARTS_MUTANTS } from "./own-parts/mutants.js";
-import { OWN_PARTS_THEME, simulateOwnParts } from "./own-parts/simulation.js";
+import { KEYED_WRITES_MUTANTS, OWN_PARTS_MUTANTS } from "./own-parts/mutants.js";
+import { KEYED_WRITES_THEME, OWN_PARTS_THEME, simulateOwnParts } from "./own-parts/simulation.js";
 import { howToOpen, playgroundStory } from "./playground-story.js";
 import { PODS_MUTANTS } from "./pods/mutants.js";
 import { PODS_THEME, simulatePods } from "./pods/simulation.js";
@@ -28,9 +28,18 @@ export const MUTANTS = [
   ...LEASE_MUTANTS,
   ...PODS_MUTANTS,
   ...OWN_PARTS_MUTANTS,
+  ...KEYED_WRITES_MUTANTS,
 ];
 
-const THEMES = [...THEME_NAMES, DATABASE_THEME, VIEWS_THEME, LEASES_THEME, PODS_THEME, OWN_PARTS_THEME];
+const THEMES = [
+  ...THEME_NAMES,
+  DATABASE_THEME,
+  VIEWS_THEME,
+  LEASES_THEME,
+  PODS_THEME,
+  OWN_PARTS_THEME,
+  KEYED_WRITES_THEME,
+];
 
 const USAGE = `usage: npm run simulate -- [--seed N | --seeds N [--from N] | --minutes N [--from N]] [--mutants [NAME]] [--theme NAME] [--tail LINES] [--quiet] [--first]`;
 
@@ -137,7 +146,8 @@ type Run = Pick<Outcome, "simulatedMs" | "outcomes"> & {
 
 /** Without a theme, a seed runs the key-value store, a database, its views, its leases, and pods that manage their own members. */
 async function* runsOf(seed: number, tail: number, theme: string | undefined): AsyncGenerator<Run> {
-  if (theme === OWN_PARTS_THEME) return yield await simulateOwnParts(seed, tail);
+  if (theme === OWN_PARTS_THEME || theme === KEYED_WRITES_THEME)
+    return yield await simulateOwnParts(seed, tail, theme);
   if (theme !== DATABASE_THEME && theme !== VIEWS_THEME && theme !== LEASES_THEME && theme !== PODS_THEME) {
     const outcome = await simulate(seed, tail, theme);
     const lines = [lineOf(outcome)];

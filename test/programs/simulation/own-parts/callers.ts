@@ -4,7 +4,7 @@ import { snapshotPosition } from "../../../../src/raft/core/messages.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type { SnapshotReader } from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
-import { decodeRows } from "./judge.js";
+import { rowsOfBody } from "./judge.js";
 import type { Parts } from "./member.js";
 import type { World } from "./world.js";
 
@@ -84,5 +84,5 @@ async function readRows(body: SnapshotReader): Promise<readonly string[]> {
     chunks.push(chunk);
     offset += chunk.length;
   }
-  return decodeRows(chunks);
+  return rowsOfBody(chunks);
 }

@@ -2,6 +2,7 @@
 
 import { Callers } from "./callers.js";
 import { addressOf, FAULTS, setTrap, type Target } from "./faults.js";
+import { KeyedCallers } from "./keyed-callers.js";
 import { Member } from "./member.js";
 import type { World } from "./world.js";
 
@@ -13,6 +14,7 @@ const WEIGHTED_FAULTS = FAULTS.flatMap((fault) => Array.from({ length: fault[1] 
 export class Group {
   readonly #members: readonly Member[];
   readonly #callers: Callers;
+  readonly #keyedCallers: KeyedCallers;
 
   constructor(private readonly world: World) {
     const size = world.random.pick([1, 3, 3, 3, 3]);
@@ -20,6 +22,7 @@ export class Group {
     const founders = ids.slice(0, size).map((id) => ({ id, address: addressOf(id) }));
     this.#members = ids.map((id) => new Member(world, id, id <= size ? founders : undefined));
     this.#callers = new Callers(world);
+    this.#keyedCallers = new KeyedCallers(world);
   }
 
   /** Resolves when all members serve again after the faults. */
@@ -43,6 +46,7 @@ export class Group {
       await scheduler.sleep(500);
     } while (!(await this.#allServe()));
     this.#callers.requireRefusalsFinal();
+    this.#keyedCallers.requireAppliedOnce();
   }
 
   get #targets(): readonly Target[] {
@@ -86,7 +90,10 @@ export class Group {
     for (const target of this.#targets) {
       const { node } = target;
       const writes = node.isLeader ? random.pick([0, 1, 1, 3]) : 0;
-      for (let count = 0; count < writes; count += 1) void this.#callers.write(target, node);
+      for (let count = 0; count < writes; count += 1) {
+        const isKeyed = this.world.hasKeys && random.chance(0.8);
+        void (isKeyed ? this.#keyedCallers : this.#callers).write(target, node);
+      }
       if (random.chance(0.15)) void this.#callers.read(target, node);
       if (random.chance(0.02)) this.#callers.backUp(target, node).catch(() => {});
     }
@@ -96,6 +103,7 @@ export class Group {
   async #allServe(): Promise<boolean> {
     const leader = this.#targets.find(({ node }) => node.isLeader);
     if (leader === undefined || !(await this.#callers.write(leader, leader.node))) return false;
+    if (!(await this.#keyedCallers.repeatAll(leader, leader.node))) return false;
     const { voters, learners } = leader.node.membership;
     for (const id of [...voters, ...learners]) {
       const target = this.#targets.find(({ member }) => member.id === id);

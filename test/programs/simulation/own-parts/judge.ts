@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../../../../src/raft/core/types.js";
 import type { Membership } from "../../../../src/raft/runtime/membership/membership.js";
+import { machineChunks } from "../../../../src/raft/runtime/receipts/receipt-section.js";
 import type { Trace } from "../../../../src/testing/time/trace.js";
 import { Violated } from "../database/history.js";
 
@@ -19,6 +20,16 @@ export function encodeRows(rows: readonly string[]): Buffer {
 
 export function decodeRows(chunks: readonly Uint8Array[]): string[] {
   return Buffer.concat(chunks).toString().split("\n").slice(0, -1);
+}
+
+/** Decodes a stored body, which may begin with receipts. */
+export async function rowsOfBody(chunks: readonly Uint8Array[]): Promise<string[]> {
+  const body = async function* (): AsyncGenerator<Uint8Array> {
+    yield* chunks;
+  };
+  const own: Uint8Array[] = [];
+  for await (const chunk of machineChunks(body())) own.push(chunk);
+  return decodeRows(own);
 }
 
 export class Judge {

@@ -29,11 +29,13 @@ export class AwkwardLog extends MemoryLog {
   ) {
     super(options);
     this.held = true;
+    const { flush } = this.receipts;
+    Object.assign(this.receipts, { flush: () => this.#write(flush) });
   }
 
-  /** A log need not report it. */
+  /** A log need not report it, except for ours, which alone store receipts. */
   override get installedSnapshot(): Snapshot | undefined {
-    return this.run.random.chance(0.5) ? super.installedSnapshot : undefined;
+    return this.run.world.hasKeys || this.run.random.chance(0.5) ? super.installedSnapshot : undefined;
   }
 
   setSpace(state: SpaceState): void {

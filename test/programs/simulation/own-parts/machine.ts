@@ -37,6 +37,8 @@ export class AwkwardMachine implements HookedMachine {
   readonly mustNotGrow = new Set<string>();
   /** The rows whose proposers must wait for a task of `extendApply`. */
   readonly extendedRows = new Set<string>();
+  /** The commands that this run has applied since its last restore. */
+  readonly appliedNames = new Set<string>();
   #reportFailure: ((error: Error) => void) | undefined;
 
   constructor(
@@ -81,6 +83,7 @@ export class AwkwardMachine implements HookedMachine {
         "data does not change during apply",
       );
       state.commit(next, IN_ORDER);
+      for (const row of rows) this.appliedNames.add(row.slice(row.indexOf(":") + 1));
       if (this.changeChecksum !== undefined)
         for (const row of rows) this.changeChecksum += crc32(Buffer.from(row));
       if (rows.length > 0 && run.random.chance(0.1)) this.#extend(rows);
@@ -142,6 +145,7 @@ export class AwkwardMachine implements HookedMachine {
       `to ${index} from ${this.appliedIndex}`,
     );
     const work = async (): Promise<void> => {
+      this.appliedNames.clear();
       if (run.random.chance(0.5)) state.erase();
       else if (this.inMemory) state.current = { ...state.current, rows: [] };
       const chunks: Uint8Array[] = [];

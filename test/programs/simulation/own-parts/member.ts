@@ -4,7 +4,10 @@ import { type LogIndex, maxOf, type NodeId } from "../../../../src/raft/core/typ
 import type { InitialMember } from "../../../../src/raft/runtime/bootstrap/initialize.js";
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
 import { BOOTSTRAP_INDEX } from "../../../../src/raft/runtime/membership/membership.js";
+import type { KnownResult } from "../../../../src/raft/runtime/ports/receipts.js";
 import { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
+import type { KeyedWrites } from "../../../../src/raft/runtime/receipts/keyed-writes.js";
+import { Receipts } from "../../../../src/raft/runtime/receipts/receipts.js";
 import type { RuntimeOptions } from "../../../../src/raft/runtime/runtime-options.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import type { Logger } from "../../../../src/util/logger.js";
@@ -70,6 +73,7 @@ export class Member {
       run.node = await RaftNode.start({
         ...this.#settings(run),
         log,
+        keyedWrites: this.world.hasKeys ? this.#keyedWrites(run, log) : undefined,
         stateMachine: machine,
         snapshots: store,
         transport: (inbox) => awkwardTransport(run, inbox, this.#snapshots),
@@ -135,6 +139,7 @@ export class Member {
     run.process.end();
     this.parts.log.keepSome();
     this.parts = undefined;
+    this.world.receipts.delete(this.id);
     this.world.wiring.disconnect(this.id);
   }
 
@@ -166,6 +171,24 @@ export class Member {
       compaction: { keepEntries, afterEntries: keepEntries + random.int(1, 20), snapshots },
       comparison: { intervalMs: 1_500 },
       limits: { maxApplyBatchEntries: random.pick([1, 4, 1_024]) },
+    };
+  }
+
+  #keyedWrites(run: Run, log: AwkwardLog): KeyedWrites {
+    const { world } = this;
+    const receipts = new Receipts(log.receipts, run.clock);
+    world.receipts.set(this.id, receipts);
+    const ask = async (id: NodeId, index: LogIndex): Promise<KnownResult> => {
+      await run.pause();
+      return world.receipts.get(id)?.resultAt(index) ?? "none";
+    };
+    return {
+      receipts,
+      findObstacle: () => run.pause().then(() => undefined),
+      queryResult: (index) =>
+        [...(run.node?.membership.addresses.keys() ?? [])]
+          .filter((id) => id !== this.id)
+          .map((id) => ask(id, index)),
     };
   }
 

@@ -1,7 +1,8 @@
-// Each of these bugs breaks a promise to a user's parts, and was in a release. See ../mutants.ts for how they are applied.
+// Each of these bugs breaks a promise to a user's parts, or that of idempotency keys. See ../mutants.ts for how they are applied.
 
 import type { Mutant } from "../mutants.js";
-import { OWN_PARTS_THEME } from "./simulation.js";
+import { AT_MOST_ONCE } from "./keyed-callers.js";
+import { KEYED_WRITES_THEME, OWN_PARTS_THEME } from "./simulation.js";
 
 interface Bug extends Omit<Mutant, "theme"> {
   /** The promise whose monitor finds it. */
@@ -73,4 +74,38 @@ export const OWN_PARTS_MUTANTS = BUGS.map((bug) => ({
   ...bug,
   name: `own parts: ${bug.name}`,
   theme: OWN_PARTS_THEME,
+}));
+
+const KEY_BUGS: readonly Omit<Bug, "breaks">[] = [
+  {
+    name: "pending key not noticed",
+    why: "a retry is appended while the first entry waits to be applied",
+    find: "&& !this.#pending.has(key)",
+    replace: "",
+  },
+  {
+    name: "new leader decides before it has applied its log",
+    why: "a retry is appended behind the former leader's entry",
+    find: "= raft.log.maybeTerm(raft.log.applied) === raft.term && !this.#pending",
+    replace: "= !this.#pending",
+  },
+  {
+    name: "receipts of a snapshot ignored",
+    why: "a node that has caught up by snapshot takes old keys for new ones when it leads",
+    find: "await receipts?.import(index, chunksOf(body, true));",
+    replace: "",
+  },
+  {
+    name: "log not searched for keys at a start",
+    why: "a state on disk has commands whose receipts a crash has taken",
+    find: "if (receipts.hasKeys) await runInBackground(scanLog(replica, receipts), clock);",
+    replace: "",
+  },
+];
+
+export const KEYED_WRITES_MUTANTS = KEY_BUGS.map((bug) => ({
+  ...bug,
+  name: `keyed writes: ${bug.name}`,
+  breaks: AT_MOST_ONCE,
+  theme: KEYED_WRITES_THEME,
 }));

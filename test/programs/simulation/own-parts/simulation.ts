@@ -8,6 +8,8 @@ import { FALLIBLE_STEPS } from "./run.js";
 import { World } from "./world.js";
 
 export const OWN_PARTS_THEME = "own-parts";
+/** The same nodes and faults, with idempotency keys. */
+export const KEYED_WRITES_THEME = "keyed-writes";
 
 /** What some seed must achieve. The other faults show in the failed steps and the stops. `clear` is too rare to require. */
 export const OWN_PARTS_EFFECTS = [
@@ -20,8 +22,12 @@ export const OWN_PARTS_EFFECTS = [
 
 const RECOVERY_MS = 60_000;
 
-export async function simulateOwnParts(seed: number, tailLines = 60): Promise<DatabaseOutcome> {
-  const world = new World(seed);
+export async function simulateOwnParts(
+  seed: number,
+  tailLines = 60,
+  theme = OWN_PARTS_THEME,
+): Promise<DatabaseOutcome> {
+  const world = new World(seed, theme === KEYED_WRITES_THEME);
   const { judge, scheduler, trace } = world;
   await play(world);
   const { violation, counts } = judge;
@@ -30,7 +36,7 @@ export async function simulateOwnParts(seed: number, tailLines = 60): Promise<Da
   const story = violation && [
     ...trace.tail(tailLines),
     `violated: ${violation.invariant}: ${violation.message}`,
-    `replay: npm run simulate -- --seed ${seed} --theme ${OWN_PARTS_THEME}`,
+    `replay: npm run simulate -- --seed ${seed} --theme ${theme}`,
   ];
   return {
     violation,

@@ -14,7 +14,7 @@ import type {
 } from "../../../../src/raft/runtime/ports/snapshot-store.js";
 import { descriptorOf } from "../../../../src/raft/runtime/snapshots/snapshot-bodies.js";
 import type { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
-import { decodeRows } from "./judge.js";
+import { rowsOfBody } from "./judge.js";
 import type { Run } from "./run.js";
 
 export class AwkwardStore implements SnapshotStore {
@@ -71,7 +71,7 @@ export class AwkwardStore implements SnapshotStore {
       await run.pause();
       const chunks = await this.#collect(write);
       run.requireInHistory(
-        { index, rows: decodeRows(chunks) },
+        { index, rows: await rowsOfBody(chunks) },
         "a stored body is the whole state at its index",
       );
       await run.step("create");

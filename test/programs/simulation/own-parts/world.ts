@@ -1,5 +1,6 @@
 // What all nodes of a run share: the time, the network, the judge, and the settings on which they must agree.
 
+import type { Receipts } from "../../../../src/raft/runtime/receipts/receipts.js";
 import { Random } from "../../../../src/testing/time/random.js";
 import { Scheduler } from "../../../../src/testing/time/scheduler.js";
 import { Trace } from "../../../../src/testing/time/trace.js";
@@ -19,10 +20,16 @@ export class World {
   readonly sleeps: boolean;
   /** The tracker of each node's last run, if the group sleeps. */
   readonly liveness = new Map<bigint, MachineLiveness>();
+  /** The receipts of the nodes that run. */
+  readonly receipts = new Map<bigint, Receipts>();
   /** False at the end of the run, when the parts are quick and no longer fail. */
   hasFaults = true;
 
-  constructor(seed: number) {
+  /** @param hasKeys whether the nodes keep receipts, and callers use idempotency keys */
+  constructor(
+    seed: number,
+    readonly hasKeys: boolean,
+  ) {
     this.random = new Random(seed);
     this.scheduler = new Scheduler(this.random.fork("scheduler"));
     this.network = new Network(this.scheduler, this.random.fork("network"), this.trace);
