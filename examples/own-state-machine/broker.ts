@@ -1,6 +1,5 @@
 // A broker with the id that its argument names. It sends heartbeats, and follows its partitions.
 
-import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { resumeStream } from "raft-node/client";
@@ -13,8 +12,7 @@ const id = Number(process.argv[2] ?? 1);
 async function stayRegistered(): Promise<never> {
   for (let epoch: bigint | undefined; ; await sleep(HEARTBEAT_MS)) {
     try {
-      const request = { requestId: randomUUID(), id, address: `broker-${id}:9092` };
-      epoch ??= (await client.registerBroker(request)).epoch;
+      epoch ??= (await client.registerBroker({ id, address: `broker-${id}:9092` })).epoch;
       await client.heartbeat({ id, epoch }, { timeoutMs: HEARTBEAT_MS });
     } catch (error) {
       console.error(`broker ${id}: ${error}`);

@@ -8,7 +8,7 @@ export type Request = Exclude<Change["request"], { case: undefined }>;
 export type RequestInit = NonNullable<MessageInitShape<typeof ChangeSchema>["request"]>;
 
 /** A release that adds a command gives it the next format. */
-export const FORMATS = { expireBroker: 2 };
+export const FORMATS = { expireBroker: 2, registerBroker: 3, createTopic: 3 };
 export const NEWEST_FORMAT = Math.max(...Object.values(FORMATS));
 
 const MAX_COMMAND_BYTES = 1_024;
@@ -36,9 +36,6 @@ export function checkCommand(command: Uint8Array): void {
   } catch (error) {
     refuse(`the command cannot be decoded: ${error}`);
   }
-  // The leader's own commands have no request id.
-  if (request.case === "allowFormat" || request.case === "expireBroker") return;
-  checkName("request_id", request.value.requestId);
   switch (request.case) {
     case "registerBroker":
       checkNumber("id", request.value.id, MAX_BROKER_ID);
@@ -48,6 +45,9 @@ export function checkCommand(command: Uint8Array): void {
       checkName("name", request.value.name);
       checkNumber("partitions", request.value.partitions, MAX_PARTITIONS);
       break;
+    case "registerBrokerV1":
+    case "createTopicV1":
+      refuse("only the first release accepts this command: upgrade the node that has sent it");
   }
 }
 

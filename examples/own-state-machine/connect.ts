@@ -1,4 +1,5 @@
-// The client. Its transport retries on other nodes, because each method declares an `idempotency_level`.
+// The client. Its transport gives each call an idempotency key, and retries on other nodes, because each method declares an
+// `idempotency_level`.
 
 import { createClient } from "@connectrpc/connect";
 import { clusterTransport } from "raft-node/client";

@@ -3,7 +3,6 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code } from "@connectrpc/connect";
 import type { Database } from "lmdb";
-import type { Request } from "./commands.ts";
 import {
   type Broker,
   type BrokerEpoch,
@@ -23,13 +22,21 @@ export type Rows = Database<Uint8Array, string>;
 const ALL_BROKERS = { start: "broker/", end: "broker0" };
 const ALL_TOPICS = { start: "topic/", end: "topic0" };
 
-export function getText(rows: Rows, key: string): string | undefined {
+function getNumber(rows: Rows, key: string): number | undefined {
   const value = rows.get(key);
-  return value && Buffer.from(value).toString();
+  return value && Number(Buffer.from(value).toString());
+}
+
+function putNumber(rows: Rows, key: string, value: number): void {
+  rows.putSync(key, Buffer.from(String(value)));
 }
 
 export function allowedFormat(rows: Rows): number {
-  return Number(getText(rows, "format") ?? 1);
+  return getNumber(rows, "format") ?? 1;
+}
+
+export function allowFormat(rows: Rows, format: number): void {
+  putNumber(rows, "format", Math.max(allowedFormat(rows), format));
 }
 
 export function liveBrokers(rows: Rows): Broker[] {
@@ -51,21 +58,7 @@ export function getTopic(rows: Rows, name: string): Topic | undefined {
   return value && fromBinary(TopicSchema, value);
 }
 
-export function execute(rows: Rows, request: Request): Outcome {
-  switch (request.case) {
-    case "registerBroker":
-      return registerBroker(rows, request.value);
-    case "createTopic":
-      return createTopic(rows, request.value);
-    case "expireBroker":
-      return expireBroker(rows, request.value);
-    case "allowFormat":
-      rows.putSync("format", Buffer.from(String(Math.max(allowedFormat(rows), request.value))));
-      return response(new Uint8Array());
-  }
-}
-
-function registerBroker(rows: Rows, { id, address }: RegisterBrokerRequest): Outcome {
+export function registerBroker(rows: Rows, { id, address }: RegisterBrokerRequest): Outcome {
   const epoch = (getBroker(rows, id)?.epoch ?? 0n) + 1n;
   const broker = toBinary(BrokerSchema, create(BrokerSchema, { id, address, epoch }));
   rows.putSync(`broker/${id}`, broker);
@@ -73,7 +66,7 @@ function registerBroker(rows: Rows, { id, address }: RegisterBrokerRequest): Out
 }
 
 /** The broker keeps its partitions, because it may only be cut off, and still serve them. */
-function expireBroker(rows: Rows, { id, epoch }: BrokerEpoch): Outcome {
+export function expireBroker(rows: Rows, { id, epoch }: BrokerEpoch): Outcome {
   const broker = getBroker(rows, id);
   if (broker?.epoch !== epoch) return refusal(Code.NotFound, `broker ${id} has another epoch`);
   const expired = toBinary(BrokerSchema, { ...broker, expired: true });
@@ -81,10 +74,20 @@ function expireBroker(rows: Rows, { id, epoch }: BrokerEpoch): Outcome {
   return response(expired);
 }
 
-function createTopic(rows: Rows, { name, partitions }: CreateTopicRequest): Outcome {
+/** Each topic continues where the last one has ended. Otherwise the first broker would get every topic of one partition. */
+export function createTopicInTurn(rows: Rows, request: CreateTopicRequest): Outcome {
+  const placed = getNumber(rows, "placed") ?? 0;
+  const outcome = createTopic(rows, request, placed);
+  if (outcome.result.case === "response") putNumber(rows, "placed", placed + request.partitions);
+  return outcome;
+}
+
+/** @param turn the position of the first partition's broker among the live ones, which wraps around */
+export function createTopic(rows: Rows, { name, partitions }: CreateTopicRequest, turn: number): Outcome {
   if (rows.doesExist(`topic/${name}`)) return refusal(Code.AlreadyExists, `the topic ${name} exists`);
   const ids = liveBrokers(rows).map(({ id }) => id);
   if (ids.length === 0) return refusal(Code.NotFound, "there is no broker yet");
+  ids.push(...ids.splice(0, turn % ids.length));
   const brokers: number[] = [];
   while (brokers.length < partitions) brokers.push(...ids.slice(0, partitions - brokers.length));
   const topic = toBinary(TopicSchema, create(TopicSchema, { name, brokers }));
@@ -97,6 +100,6 @@ function response(value: Uint8Array): Outcome {
 }
 
 /** A refusal is a result, because an exception in `apply` would stop every node. */
-export function refusal(code: Code, message: string): Outcome {
+function refusal(code: Code, message: string): Outcome {
   return create(OutcomeSchema, { result: { case: "refusal", value: { code, message } } });
 }

@@ -8,15 +8,22 @@ import { Readable } from "node:stream";
 import { after, test } from "node:test";
 import { fromBinary } from "@bufbuild/protobuf";
 import { sizeDelimitedDecodeStream } from "@bufbuild/protobuf/wire";
-import { type Client, Code, createClient, createRouterTransport } from "@connectrpc/connect";
+import {
+  type CallOptions,
+  type Client,
+  Code,
+  createClient,
+  createRouterTransport,
+} from "@connectrpc/connect";
 import { stateMachineContract, type TestCluster, type TestNode, testCluster } from "raft-node/testing";
 import { encodeCommand, NEWEST_FORMAT } from "./commands.ts";
 import { OutcomeSchema, PlacementService, RowBatchSchema } from "./gen/placement_pb.ts";
 import { trackBrokers } from "./heartbeats.ts";
-import { MAX_RECEIPTS } from "./receipts.ts";
 import { placement } from "./service.ts";
 import { writeRows } from "./snapshot-body.ts";
 import { Store } from "./store.ts";
+
+const BROKER = { id: 1, address: "broker:9092" };
 
 const root = mkdtempSync(join(tmpdir(), "placement-"));
 after(() => rmSync(root, { recursive: true }));
@@ -25,12 +32,12 @@ function newFolder(): string {
   return mkdtempSync(join(root, "test-"));
 }
 
-function register(requestId: string, id = 1, address = "broker:9092"): Uint8Array {
-  return encodeCommand({ case: "registerBroker", value: { requestId, id, address } });
+function register(id = 1, address = "broker:9092"): Uint8Array {
+  return encodeCommand({ case: "registerBroker", value: { id, address } });
 }
 
-function createTopic(requestId: string, name = "orders", partitions = 3): Uint8Array {
-  return encodeCommand({ case: "createTopic", value: { requestId, name, partitions } });
+function createTopic(name = "orders", partitions = 3): Uint8Array {
+  return encodeCommand({ case: "createTopic", value: { name, partitions } });
 }
 
 function refusalIn(outcome: Uint8Array): string | undefined {
@@ -44,9 +51,13 @@ function startCluster(): Promise<TestCluster<TestNode<Store>>> {
 
 /** Runs the node's task and handlers. */
 function serve(node: TestNode<Store>): Client<typeof PlacementService> {
-  const service = { ...placement(node), heartbeat: trackBrokers(node, node.formats) };
+  const service = { ...placement(node), heartbeat: trackBrokers(node) };
   const transport = createRouterTransport((router) => router.service(PlacementService, service));
   return createClient(PlacementService, transport);
+}
+
+function withKey(key: string): CallOptions {
+  return { headers: { "idempotency-key": key } };
 }
 
 function apply(store: Store, commands: readonly Uint8Array[]): Promise<Uint8Array[]> {
@@ -66,17 +77,16 @@ async function bodyOf(store: Store): Promise<Uint8Array[]> {
   return chunks;
 }
 
-/** They include a retry and a refusal, whose results must not depend on batches, restarts or snapshots either. */
+/** They include a refusal, whose result must not depend on batches, restarts or snapshots either. */
 const COMMANDS = [
-  register("a", 1),
-  register("b", 2),
-  createTopic("c", "orders"),
-  register("a", 1),
-  createTopic("d", "orders"),
-  register("e", 1),
-  encodeCommand({ case: "allowFormat", value: 2 }),
+  encodeCommand({ case: "allowFormat", value: NEWEST_FORMAT }),
+  register(1),
+  register(2),
+  createTopic("orders"),
+  createTopic("orders"),
+  register(1),
   encodeCommand({ case: "expireBroker", value: { id: 2, epoch: 1n } }),
-  createTopic("f", "payments"),
+  createTopic("payments"),
 ];
 for (const { name, run } of stateMachineContract((dir) => new Store(dir), COMMANDS)) test(name, run);
 
@@ -84,27 +94,27 @@ test("a retry on the next leader takes effect once, and returns the first result
   const cluster = await startCluster();
   t.after(() => cluster.close());
   const first = await cluster.leader();
-  const result = await first.propose(register("a"));
+  const result = await serve(first).registerBroker(BROKER, withKey("a"));
 
   cluster.crash(first.id);
   await cluster.tick(30);
   const second = await cluster.leader();
-  await second.propose(register("b"));
+  const client = serve(second);
+  await client.registerBroker(BROKER, withKey("b"));
 
-  assert.deepEqual(await second.propose(register("a")), result);
+  assert.deepEqual(await client.registerBroker(BROKER, withKey("a")), result);
   assert.equal(await second.read((store) => store.broker(1)?.epoch), 2n);
 });
 
-test("a new node gets the rows and the receipts from a snapshot", async (t) => {
+test("a new node gets the rows from a snapshot", async (t) => {
   const cluster = await startCluster();
   t.after(() => cluster.close());
   const leader = await cluster.leader();
-  for (const command of [register("a", 1), register("b", 2), createTopic("c")]) await leader.propose(command);
+  for (const command of [register(1), register(2), createTopic()]) await leader.propose(command);
   await leader.formats.require(NEWEST_FORMAT);
   await leader.compact();
 
   const added = await cluster.add();
-  await added.propose(register("a", 1));
 
   assert.deepEqual(await added.read((store) => store.topic("orders")?.brokers), [1, 2, 1]);
   assert.equal(await added.read((store) => store.broker(1)?.epoch), 1n);
@@ -117,9 +127,8 @@ test("a silent broker expires, keeps its partitions, and gets new ones once it h
   t.after(() => cluster.close());
   const leader = await cluster.leader();
   const client = serve(leader);
-  const place = async (name: string) =>
-    (await client.createTopic({ requestId: name, name, partitions: 2 })).brokers;
-  for (const command of [register("a", 1), register("b", 2), createTopic("c")]) await leader.propose(command);
+  const place = async (name: string) => (await client.createTopic({ name, partitions: 2 })).brokers;
+  for (const command of [register(1), register(2), createTopic()]) await leader.propose(command);
 
   for (let beat = 0; beat < 6; beat += 1) {
     await client.heartbeat({ id: 1, epoch: 1n });
@@ -129,10 +138,10 @@ test("a silent broker expires, keeps its partitions, and gets new ones once it h
   await assert.rejects(client.heartbeat({ id: 2, epoch: 1n }), { code: Code.NotFound });
   assert.deepEqual(await place("payments"), [1, 1]);
   assert.deepEqual(leader.machine.assignments.of(2), ["orders/1"]);
-  await leader.propose(register("d", 2));
+  await leader.propose(register(2));
   // An expiry of the earlier registration no longer counts.
   await leader.propose(encodeCommand({ case: "expireBroker", value: { id: 2, epoch: 1n } }));
-  assert.deepEqual(await place("refunds"), [1, 2]);
+  assert.deepEqual(await place("refunds"), [2, 1]);
 });
 
 test("a stream sends a broker's partitions after each change, and ends when its node is cut off", async (t) => {
@@ -140,11 +149,11 @@ test("a stream sends a broker's partitions after each change, and ends when its 
   t.after(() => cluster.close());
   const leader = await cluster.leader();
   const follower = cluster.node(leader.id === 1n ? 2 : 1);
-  await leader.propose(register("a"));
+  await leader.propose(register());
   const stream = serve(follower).watchPartitions({ id: 1 })[Symbol.asyncIterator]();
 
   assert.deepEqual((await stream.next()).value?.names, []);
-  await leader.propose(createTopic("b", "orders", 2));
+  await leader.propose(createTopic("orders", 2));
   assert.deepEqual((await stream.next()).value?.names, ["orders/0", "orders/1"]);
   cluster.partition([follower.id]);
   await assert.rejects(stream.next());
@@ -165,14 +174,28 @@ test("a snapshot of many large rows can be read", async () => {
 test("a refusal is a result, which a retry gets too", async (t) => {
   const cluster = await startCluster();
   t.after(() => cluster.close());
-  const refusalOf = async (command: Uint8Array) => refusalIn(await cluster.node(1).propose(command));
+  const refusalOf = async (command: Uint8Array, idempotencyKey: string) =>
+    refusalIn((await cluster.node(1).write(command, { idempotencyKey })).result);
 
-  assert.equal(await refusalOf(createTopic("a")), "there is no broker yet");
-  assert.equal(await refusalOf(register("b")), undefined);
-  assert.equal(await refusalOf(createTopic("a")), "there is no broker yet");
-  assert.equal(await refusalOf(createTopic("c")), undefined);
-  assert.equal(await refusalOf(createTopic("d")), "the topic orders exists");
-  assert.equal(await refusalOf(register("c")), "another request has used this request_id");
+  assert.equal(await refusalOf(createTopic(), "a"), "there is no broker yet");
+  assert.equal(await refusalOf(register(), "b"), undefined);
+  assert.equal(await refusalOf(createTopic(), "a"), "there is no broker yet");
+  assert.equal(await refusalOf(createTopic(), "c"), undefined);
+  assert.equal(await refusalOf(createTopic(), "d"), "the topic orders exists");
+});
+
+test("small topics are spread over the brokers", async (t) => {
+  const store = new Store(newFolder());
+  t.after(() => store.close());
+  const names = ["a", "b", "c", "d"];
+  const topics = names.map((name) => createTopic(name, 1));
+  // The refused repetitions take no turn.
+  await apply(store, [register(1), register(2), register(3), ...topics.flatMap((topic) => [topic, topic])]);
+
+  assert.deepEqual(
+    names.flatMap((name) => store.topic(name)?.brokers),
+    [1, 2, 3, 1],
+  );
 });
 
 test("bad input is refused on every node, and does not reach the log", async (t) => {
@@ -184,14 +207,14 @@ test("bad input is refused on every node, and does not reach the log", async (t)
   const bad = [
     Uint8Array.of(255, 255),
     Uint8Array.of(120, 1),
-    register(""),
-    register("a", 0),
-    register("a", 1, "x".repeat(256)),
-    createTopic("a", ""),
-    createTopic("a", "nul\0"),
-    createTopic("a", "x".repeat(2_000)),
-    createTopic("a", "orders", 0),
-    createTopic("a", "orders", 2 ** 32 - 1),
+    encodeCommand({ case: "registerBrokerV1", value: new Uint8Array() }),
+    register(0),
+    register(1, "x".repeat(256)),
+    createTopic(""),
+    createTopic("nul\0"),
+    createTopic("x".repeat(2_000)),
+    createTopic("orders", 0),
+    createTopic("orders", 2 ** 32 - 1),
   ];
 
   for (const node of cluster.nodes)
@@ -204,8 +227,8 @@ test("bad input is refused on every node, and does not reach the log", async (t)
 test("a batch that throws stores neither its rows nor its index", async (t) => {
   const folder = newFolder();
   const store = new Store(folder);
-  await apply(store, [register("a")]);
-  await assert.rejects(apply(store, [register("b"), Uint8Array.of(255, 255)]));
+  await apply(store, [register()]);
+  await assert.rejects(apply(store, [register(), Uint8Array.of(255, 255)]));
   await store.close();
 
   const reopened = new Store(folder);
@@ -217,9 +240,9 @@ test("a batch that throws stores neither its rows nor its index", async (t) => {
 test("reads see the old state until a restore is complete, and a failed one leaves no rows behind", async (t) => {
   const [source, store] = [new Store(newFolder()), new Store(newFolder())];
   t.after(() => Promise.all([source.close(), store.close()]));
-  await apply(store, [register("a", 1)]);
+  await apply(store, [register(1)]);
   const emptyBody = await bodyOf(source);
-  await apply(source, [register("b", 2)]);
+  await apply(source, [register(2)]);
   const body = await bodyOf(source);
 
   async function* breakOff(): AsyncGenerator<Uint8Array> {
@@ -234,14 +257,27 @@ test("reads see the old state until a restore is complete, and a failed one leav
   assert.deepEqual([store.broker(1), store.broker(2)], [undefined, undefined]);
 });
 
-test("only the oldest request id is forgotten when the receipts are full", async (t) => {
+test("a log of the first release has the same effect as it had there", async (t) => {
   const store = new Store(newFolder());
   t.after(() => store.close());
-  const commands = Array.from({ length: MAX_RECEIPTS + 1 }, (_, at) => register(`id-${at}`));
-  await apply(store, commands);
+  // It registers broker 1 twice with one request id, registers broker 2, and creates the topics x and y of one partition.
+  const log = [
+    "0a080a016110011a0162",
+    "0a080a016110011a0162",
+    "0a080a016210021a0162",
+    "12080a01631201781801",
+    "12080a01641201791801",
+  ];
+  await apply(
+    store,
+    log.map((hex) => Buffer.from(hex, "hex")),
+  );
+  await apply(store, [encodeCommand({ case: "allowFormat", value: NEWEST_FORMAT })]);
 
-  await apply(store, [register("id-1")]);
-  assert.equal(store.broker(1)?.epoch, BigInt(commands.length));
-  await apply(store, [register("id-0")]);
-  assert.equal(store.broker(1)?.epoch, BigInt(commands.length + 1));
+  assert.equal(store.broker(1)?.epoch, 1n);
+  assert.deepEqual(store.assignments.of(1), ["x/0", "y/0"]);
+  const contents = store.contents();
+  const keys = Array.from((await contents?.records) ?? [], ([key]) => key);
+  contents?.release?.();
+  assert.deepEqual(keys, ["broker/1", "broker/2", "format", "topic/x", "topic/y"]);
 });
