@@ -25,7 +25,7 @@ export async function installExample(checkout = PROJECT_ROOT): Promise<string> {
 }
 
 /** Creates an empty project with links to the built package, and to the packages that the examples import. */
-function linkedProject(checkout: string): string {
+export function linkedProject(checkout: string): string {
   const folder = temporaryFolder();
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(checkout, join(folder, "node_modules/raft-node"));
