@@ -28,7 +28,7 @@ const MAX_WARM_UP_SECONDS = 30;
 /** Lets a cluster finish the work of its turn before the next one begins. */
 const REST_MS = 200;
 
-/** Large writes come last, because they leave much work and memory behind. */
+/** Large and keyed writes come last, because they leave much work and memory behind. */
 const WORKLOADS: readonly LoadSettings[] = [
   { inFlight: 1, bytes: 256 },
   { inFlight: 16, bytes: 256 },
@@ -38,6 +38,7 @@ const WORKLOADS: readonly LoadSettings[] = [
   { inFlight: 256, bytes: 0, reads: true },
   { inFlight: 16, bytes: 4_096 },
   { inFlight: 16, bytes: 65_536 },
+  { inFlight: 256, bytes: 256, keys: "new" },
 ];
 
 const FAULTS = [
@@ -88,9 +89,10 @@ export const libraries: Benchmark = {
     { loads = [], "flush-ms": flushTimes = [] },
   ) {
     const workloads = WORKLOADS.filter((_, at) => loads.includes(at + 1));
+    const needsPeers = failovers > 0 || workloads.some(({ keys }) => keys === undefined);
     const dir = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
     try {
-      const all = [await buildOurs(dir), ...(await buildPeers(dir, note))];
+      const all = [await buildOurs(dir), ...(needsPeers ? await buildPeers(dir, note) : [])];
       report("load-average-before", loadavg()[0] ?? Number.NaN, "");
       const compareOn = async (disk: string, diskReport: Report): Promise<void> => {
         await bareFsync(diskReport, disk);
@@ -175,9 +177,36 @@ async function compareLoads(
   await reportIdleMemory(clusters, report);
   for (const [library, cluster] of clusters) report("warm-up-writes", await warmUp(cluster), "", { library });
   for (const load of workloads) {
+    if (load.keys !== undefined) {
+      await compareKeys(clusters, load, { turns, seconds }, report);
+      continue;
+    }
     const results = await inTurns(clusters, turns, (cluster) => takeTurn(cluster, load, 1_000 * seconds));
     reportTurns(report, load, results);
   }
+}
+
+/** The peers have no keys that outlast a session, so keyed writes take turns with plain ones on our own cluster. */
+async function compareKeys(
+  clusters: Clusters,
+  keyed: LoadSettings,
+  { turns, seconds }: Omit<Schedule, "workloads">,
+  report: Report,
+): Promise<void> {
+  const cluster = clusters.get(OURS);
+  if (cluster === undefined) return;
+  const loads = new Map<string, LoadSettings>([
+    ["plain", { ...keyed, keys: "none" }],
+    ["keyed", keyed],
+  ]);
+  const turnOf = (load: LoadSettings): Promise<Turn> => takeTurn(cluster, load, 1_000 * seconds);
+  // The first warm-up has not run the code for keys.
+  await inTurns(loads, 1, turnOf);
+  const results = await inTurns(loads, turns, turnOf);
+  reportTurns(report, keyed, new Map([[OURS, results.get("keyed") ?? []]]));
+  const cpuOf = (name: string): number => median((results.get(name) ?? []).map((turn) => turn["cpu-per-op"]));
+  const params: Params = { library: OURS, inFlight: keyed.inFlight };
+  report(`${nameOf(keyed)}-cpu-ratio`, cpuOf("keyed") / cpuOf("plain"), "x", params);
 }
 
 /** Returns the number of writes. */
@@ -272,6 +301,7 @@ async function compareFailovers(all: readonly Library[], failovers: number, repo
   }
 }
 
-function nameOf({ reads, bytes }: LoadSettings): string {
-  return reads ? "read" : `write-${bytes}`;
+function nameOf({ reads, bytes, keys }: LoadSettings): string {
+  if (reads) return "read";
+  return keys === "new" ? `keyed-write-${bytes}` : `write-${bytes}`;
 }

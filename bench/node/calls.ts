@@ -7,6 +7,8 @@ export interface LoadSettings {
   readonly bytes: number;
   /** Makes linearizable reads instead of proposals. */
   readonly reads?: boolean;
+  /** Writes with `replica.write`, with a new idempotency key each time or without any. Only the map of `libraries` can. */
+  readonly keys?: "new" | "none";
 }
 
 export interface Latencies {

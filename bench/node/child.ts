@@ -31,12 +31,14 @@ export async function serveBenchNode(
   serveCalls<Calls>(handlersOf(embedded, memory));
 }
 
-function handlersOf({ node, metrics, writer }: Workload, memory: PeakMemory): Handlers<Calls> {
+function handlersOf({ node, metrics, writer, writersByKeys }: Workload, memory: PeakMemory): Handlers<Calls> {
   let load: Load | undefined;
   let waiting = false;
   return {
-    startLoad: async ({ inFlight, bytes, reads }) => {
-      load = new Load([reads ? { propose: () => node.readIndex() } : writer], inFlight, bytes);
+    startLoad: async ({ inFlight, bytes, reads, keys }) => {
+      const chosen = keys === undefined ? writer : writersByKeys?.[keys];
+      if (chosen === undefined) throw new Error("this workload takes no idempotency keys");
+      load = new Load([reads ? { propose: () => node.readIndex() } : chosen], inFlight, bytes);
       return true;
     },
     endLoad: async () => {

@@ -1,5 +1,6 @@
-// A map of bytes in memory, which is written with `node.propose`. It needs only the package's entry point.
+// A map of bytes in memory, which is written with `node.propose` or `replica.write`. It needs only the package's entry point.
 
+import { randomUUID } from "node:crypto";
 import { embedRaftNode, MemoryStateMachine } from "raft-node";
 import { MapState, mapCommand } from "./map-state.js";
 import type { NodeOptions, Workload } from "./workloads.js";
@@ -10,9 +11,16 @@ export async function startMap(options: NodeOptions): Promise<Workload> {
     stateMachine: () => new MemoryStateMachine(new MapState()),
   });
   let written = 0;
-  const propose = (value: Uint8Array): Promise<unknown> => {
+  const next = (value: Uint8Array): Uint8Array => {
     written += 1;
-    return replica.node.propose(mapCommand(written, value));
+    return mapCommand(written, value);
   };
-  return { ...replica, writer: { propose } };
+  return {
+    ...replica,
+    writer: { propose: (value) => replica.node.propose(next(value)) },
+    writersByKeys: {
+      none: { propose: (value) => replica.write(next(value)) },
+      new: { propose: (value) => replica.write(next(value), { idempotencyKey: randomUUID() }) },
+    },
+  };
 }

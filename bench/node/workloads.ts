@@ -7,13 +7,14 @@ import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js
 import type { EmbedContext } from "../../src/server/embedded-node.js";
 import type { EmbedOptions } from "../../src/start/embed-options.js";
 import { embedRaftNode } from "../../src/start/embed-raft-node.js";
-import type { NodeSettings } from "./calls.js";
+import type { LoadSettings, NodeSettings } from "./calls.js";
 import { serveBenchNode } from "./child.js";
 import type { Writer } from "./load.js";
 import { BenchMachine } from "./machine.js";
 
 export interface Workload extends Pick<EmbedContext<StateMachine>, "node" | "metrics"> {
   readonly writer: Writer;
+  readonly writersByKeys?: Readonly<Record<NonNullable<LoadSettings["keys"]>, Writer>>;
 }
 
 export type NodeOptions = Pick<
