@@ -25,7 +25,7 @@ import {
   invalid,
   refused,
 } from "./operation.js";
-import { type GroupTask, planOperation, type TaskPlan } from "./operation-plan.js";
+import { type PlannedChange, planOperation, type TaskPlan } from "./operation-plan.js";
 import type { ReplicaMove } from "./planner.js";
 import { type Connection, prepare, readOperation, withEntry } from "./prepare.js";
 import { ProcessClient } from "./process-client.js";
@@ -253,7 +253,7 @@ class Run {
       calls.state = withEntry(calls.state, process, { state: ProcessState.REMOVED });
   }
 
-  async #runTasks(tasks: readonly GroupTask[]): Promise<void> {
+  async #runTasks(tasks: readonly PlannedChange[]): Promise<void> {
     const { parallel = DEFAULT_PARALLEL, waitMs = DEFAULT_WAIT_MS, onProgress } = this.options;
     const signal = AbortSignal.any([
       this.#stop.signal,
@@ -290,7 +290,7 @@ class Run {
   }
 
   /** A move is recorded before it begins. Otherwise its learner would look like one that the operator has added. */
-  #record(tasks: readonly GroupTask[]): Promise<void> {
+  #record(tasks: readonly PlannedChange[]): Promise<void> {
     for (const { group, moves } of tasks) this.#open.set(group, moves);
     return this.#publish(false);
   }

@@ -10,7 +10,7 @@ import { groupDialer } from "../../protocol/group-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { type GroupMembers, type MemberAdmin, promoteWhenReady, replaceMember } from "../replace-member.js";
-import type { GroupTask } from "./operation-plan.js";
+import type { PlannedChange } from "./operation-plan.js";
 import type { ReplicaMove } from "./planner.js";
 import type { ProcessClient } from "./process-client.js";
 
@@ -31,7 +31,7 @@ const FINAL_CODES: ReadonlySet<Code> = new Set([
   Code.PermissionDenied,
 ]);
 
-export async function runTask(task: GroupTask, context: TaskContext): Promise<void> {
+export async function runTask(task: PlannedChange, context: TaskContext): Promise<void> {
   const { processes } = context;
   const admin = new GroupAdmin(
     task.group,
@@ -157,7 +157,7 @@ class GroupAdmin implements MemberAdmin {
     throw isDenied ? failure : new ConnectError("there is no leader", Code.Unavailable);
   }
 
-  async initialize(members: NonNullable<GroupTask["initial"]>): Promise<void> {
+  async initialize(members: NonNullable<PlannedChange["initial"]>): Promise<void> {
     await this.#client.initialize({ members: [...members] }, this.#call);
   }
 

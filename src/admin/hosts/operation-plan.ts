@@ -28,7 +28,7 @@ import {
 import { type PlacedMembers, type Placement, placeReplicas } from "./placement-steps.js";
 import type { ReplicaMove } from "./planner.js";
 
-export interface GroupTask extends GroupChange {
+export interface PlannedChange extends GroupChange {
   /** The processes that run a replica, the leader first. */
   readonly replicas: readonly NodeId[];
   /** The processes whose data of the group is deleted before the moves. */
@@ -42,7 +42,7 @@ export interface GroupTask extends GroupChange {
 }
 
 export interface TaskPlan extends HostOperationPlan {
-  readonly changes: readonly GroupTask[];
+  readonly changes: readonly PlannedChange[];
   /** The moves of earlier operations that have not finished, including those of groups without a leader. */
   readonly unfinished: readonly ReplicaMove[];
 }
@@ -171,7 +171,7 @@ function clashOf(
 function initOf(
   { members }: Extract<Operation, { type: "init" }>,
   { id: group, reports }: ClusterGroup,
-): GroupTask[] {
+): PlannedChange[] {
   const replicas = members.map(({ id }) => id);
   const blank = reports.filter(
     (report) => isRunning(report) && report.voters.length === 0 && report.term === 0n,
@@ -188,7 +188,7 @@ function emptyReplicasOf(operation: Operation, { id, members = [], reports }: Cl
     .filter((process) => members.every((member) => member.id !== process));
 }
 
-function cleanupOf(operation: Operation, group: ClusterGroup): GroupTask[] {
+function cleanupOf(operation: Operation, group: ClusterGroup): PlannedChange[] {
   const empty = emptyReplicasOf(operation, group);
   if (empty.length === 0) return [];
   const action = empty.map(emptyAction).join(", then ");
@@ -263,7 +263,11 @@ function rebuildOf(
   ];
 }
 
-function taskOf(operation: Operation, layout: Layout, moves: readonly ReplicaMove[]): GroupTask | undefined {
+function taskOf(
+  operation: Operation,
+  layout: Layout,
+  moves: readonly ReplicaMove[],
+): PlannedChange | undefined {
   const leftovers = leftoversOf(layout).filter(
     (id) => concerns(operation, id) || moves.some(({ to }) => to === id),
   );

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { PlacementClient } from "../../store/client/client.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { toNodeArgs } from "../processes/node-args.js";
-import { describeExit, NodeProcess } from "../processes/node-process.js";
+import { ChildNode, describeExit } from "../processes/node-process.js";
 import { listenProblem } from "../processes/ports.js";
 import { roleName } from "../roles.js";
 import { type ClusterFile, type ClusterNode, nodeFolder, nodeLogFile } from "./cluster-file.js";
@@ -16,7 +16,7 @@ export const STOP_DEADLINE_MS = 10_000;
 
 interface RunningNode {
   readonly node: ClusterNode;
-  readonly process: NodeProcess;
+  readonly process: ChildNode;
 }
 
 export class LocalCluster {
@@ -38,7 +38,7 @@ export class LocalCluster {
   static async start(folder: string, cluster: ClusterFile): Promise<LocalCluster> {
     const nodes = cluster.nodes.map((node) => ({
       node,
-      process: NodeProcess.start({
+      process: ChildNode.start({
         name: `node ${node.id}`,
         args: toNodeArgs({
           ...node,

@@ -5,7 +5,7 @@ import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import { ConnectError } from "@connectrpc/connect";
 import { Command, Option } from "commander";
 import { PlacementError } from "../../client/error.js";
-import { CallLimits } from "../../database/client/call-limits.js";
+import { CallScope } from "../../database/client/call-limits.js";
 import type { Argument, DatabaseCalls } from "../../database/client/database-calls.js";
 import { requireExactNumbers, toJsonText } from "../../database/protocol/values/json-text.js";
 import { ErrorDetail_Outcome } from "../../gen/raftnode/common_pb.js";
@@ -77,7 +77,7 @@ async function run(
   argument: Argument,
   { kind: given, idempotencyKey, deadlineMs: totalMs }: CallOptions,
 ): Promise<unknown> {
-  const limits = new CallLimits({}, totalMs);
+  const limits = new CallScope({}, totalMs);
   const kind = given ?? kindOf(name, await calls.describe());
   const deadlineMs = limits.requireTime();
   if (kind === "command") return calls.command(name, argument, { idempotencyKey, deadlineMs });

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { ClusterNode } from "../cluster/cluster-file.js";
 import { toNodeArgs } from "../processes/node-args.js";
-import { NodeProcess } from "../processes/node-process.js";
+import { ChildNode } from "../processes/node-process.js";
 import { findFreePorts } from "../processes/ports.js";
 
 const HOST = "127.0.0.1";
@@ -16,7 +16,7 @@ export class DemoCluster {
   readonly #folder = mkdtempSync(join(tmpdir(), "placement-center-demo-"));
   readonly #nodes: readonly ClusterNode[];
   readonly #initialNodes: readonly ClusterNode[];
-  readonly #processes = new Map<number, NodeProcess>();
+  readonly #processes = new Map<number, ChildNode>();
 
   private constructor(nodes: readonly ClusterNode[], initialNodes: number) {
     this.#nodes = nodes;
@@ -46,7 +46,7 @@ export class DemoCluster {
   /** Starts a node, with its previous data if it has any. Resolves when it is listening. */
   async start(id: number): Promise<void> {
     const node = this.#node(id);
-    const process = NodeProcess.start({
+    const process = ChildNode.start({
       name: `node ${id}`,
       args: toNodeArgs({
         ...node,

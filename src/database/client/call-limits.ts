@@ -9,7 +9,7 @@ import { checkedSignal } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
 import { MAX_DELAY_MS, systemClock } from "../../util/system-clock.js";
 
-export class CallLimits {
+export class CallScope {
   readonly signal: AbortSignal | undefined;
   readonly #deadlineMs: number;
   readonly #startedMs = systemClock.nowMs();

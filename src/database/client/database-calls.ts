@@ -23,7 +23,7 @@ import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
 import { decodeValue } from "../protocol/values/plain-data.js";
-import { CallLimits } from "./call-limits.js";
+import { CallScope } from "./call-limits.js";
 import { callerError, type FailedCall, mayRenumber, withKeyInDoubt } from "./remote-errors.js";
 
 export type Argument = DatabaseCommandRequest["argument"];
@@ -80,7 +80,7 @@ export class DatabaseCalls {
       (typeof idempotencyKey !== "string" || !idempotencyKey.isWellFormed())
     )
       throw invalid("idempotencyKey must be a string of 1 to 255 bytes");
-    const limits = new CallLimits(options, this.deadlineMs);
+    const limits = new CallScope(options, this.deadlineMs);
     const request = { name, argument, asText: true, ...(idempotencyKey !== undefined && { idempotencyKey }) };
     try {
       if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions), POSITION);
@@ -97,7 +97,7 @@ export class DatabaseCalls {
 
   async query(name: string, argument: Argument, options: StateReadOptions = {}): Promise<unknown> {
     const request = { name, argument, asText: true, rejectionAsText: true, ...levelOf(options) };
-    const limits = new CallLimits(options, this.deadlineMs);
+    const limits = new CallScope(options, this.deadlineMs);
     if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions), POSITION);
     return resultOf(name, await this.#read(DatabaseService.method.query, request, limits));
   }
@@ -109,7 +109,7 @@ export class DatabaseCalls {
     options: StateCallOptions,
     command?: string,
   ): Promise<MessageShape<O>> {
-    const limits = new CallLimits(options, this.deadlineMs);
+    const limits = new CallScope(options, this.deadlineMs);
     const response = await this.transport
       .call(method, request, this.#next(limits))
       .catch((error: unknown) => {
@@ -125,7 +125,7 @@ export class DatabaseCalls {
     options: StateReadOptions,
   ): Promise<LogIndex | undefined> {
     const request = { streamId, ...levelOf(options) };
-    const limits = new CallLimits(options, this.deadlineMs);
+    const limits = new CallScope(options, this.deadlineMs);
     try {
       return (await this.#read(DatabaseService.method.syncView, request, limits, affinity)).index;
     } catch (error) {
@@ -137,7 +137,7 @@ export class DatabaseCalls {
 
   /** Returns the names that a node exposes, and its applied index. It needs no leader. */
   describe(signal?: AbortSignal): Promise<DescribeDatabaseResponse> {
-    return this.#describe(new CallLimits({ signal }, this.deadlineMs), ReadConsistency.SERIALIZABLE);
+    return this.#describe(new CallScope({ signal }, this.deadlineMs), ReadConsistency.SERIALIZABLE);
   }
 
   /** Whether a node is behind the endpoints, and not only a proxy. It uses an RPC that does not depend on `expose`. */
@@ -154,7 +154,7 @@ export class DatabaseCalls {
   async position(
     signal: AbortSignal | undefined,
   ): Promise<Pick<DescribeDatabaseResponse, "index" | "historyId">> {
-    const asked = this.#describe(new CallLimits({ signal }, this.deadlineMs), ReadConsistency.LINEARIZABLE);
+    const asked = this.#describe(new CallScope({ signal }, this.deadlineMs), ReadConsistency.LINEARIZABLE);
     this.#positions.add(asked);
     try {
       return await asked;
@@ -166,7 +166,7 @@ export class DatabaseCalls {
   /** Sends a command under a new sequence number. Returns undefined if the session has expired and the command had no effect. */
   async #numbered(
     request: Pick<DatabaseCommandRequest, "name" | "argument" | "asText" | "idempotencyKey">,
-    limits: CallLimits,
+    limits: CallScope,
   ): Promise<TextResponse | undefined> {
     const call = this.#next(limits);
     const id = this.#ids.begin();
@@ -188,7 +188,7 @@ export class DatabaseCalls {
     }
   }
 
-  async #describe(limits: CallLimits, consistency: ReadConsistency): Promise<DescribeDatabaseResponse> {
+  async #describe(limits: CallScope, consistency: ReadConsistency): Promise<DescribeDatabaseResponse> {
     const response = await this.#read(DatabaseService.method.describe, { consistency }, limits);
     this.listedTables = response.tables;
     this.#ids.learnRevision(response.index);
@@ -199,7 +199,7 @@ export class DatabaseCalls {
   async #read<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    limits: CallLimits,
+    limits: CallScope,
     affinity?: NodeAffinity,
   ): Promise<MessageShape<O>> {
     const call = affinity === undefined ? this.#next(limits) : { ...this.#next(limits), affinity };
@@ -210,12 +210,12 @@ export class DatabaseCalls {
     }
   }
 
-  #next(limits: CallLimits): StartedCall {
+  #next(limits: CallScope): StartedCall {
     if (!this.isClosed) return limits.next();
     throw clientClosed();
   }
 
-  #stateOf({ signal }: CallLimits, command?: string): FailedCall {
+  #stateOf({ signal }: CallScope, command?: string): FailedCall {
     return { command, signal, isClosed: this.isClosed };
   }
 }

@@ -10,7 +10,7 @@ import { Outcome } from "../ledger/entry-format.js";
 import { fingerprintOfBytes, fingerprintOfParsed } from "../ledger/fingerprint.js";
 import type { Machine } from "../machine.js";
 import {
-  type Call,
+  type CommandCall,
   type CommandForm,
   type EncodedCommand,
   type Fingerprints,
@@ -97,7 +97,7 @@ export class CommandSubmitter implements Submitter {
     return `the state was migrated to ${versionName(this.#knownVersion)} while command ${name} was sent`;
   }
 
-  isRetryOf(first: Fingerprints, call: Call): Promise<boolean> {
+  isRetryOf(first: Fingerprints, call: CommandCall): Promise<boolean> {
     return isRetryIn(this.machine, first, call);
   }
 
@@ -130,7 +130,7 @@ export class CommandSubmitter implements Submitter {
 export async function isRetryIn(
   newest: Machine | undefined,
   { ofParsed, ofPassed }: Fingerprints,
-  { command: { name }, input }: Call,
+  { command: { name }, input }: CommandCall,
 ): Promise<boolean> {
   for (const [definition, payload] of await payloadsOf(newest, name, input)) {
     const command = definition.commands.get(name);

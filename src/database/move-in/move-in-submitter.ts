@@ -12,7 +12,7 @@ import type { Machine } from "../machine.js";
 import type { DecodedInput } from "../sending/decoded-input.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import type {
-  Call,
+  CommandCall,
   CommandForm,
   EncodedCommand,
   Fingerprints,
@@ -82,7 +82,7 @@ export class MoveInSubmitter extends CommandSubmitter {
     return this.next.explainInvalid(command, encoded, error);
   }
 
-  override async isRetryOf(first: Fingerprints, call: Call): Promise<boolean> {
+  override async isRetryOf(first: Fingerprints, call: CommandCall): Promise<boolean> {
     return (await this.next.isRetryOf(first, call)) || isRetryIn(this.machine.previous, first, call);
   }
 

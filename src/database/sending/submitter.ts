@@ -27,7 +27,7 @@ export interface EncodedCommand {
 }
 
 /** What the application has passed to a command. */
-export interface Call {
+export interface CommandCall {
   readonly command: CompiledCommand;
   readonly input: unknown;
 }
@@ -68,7 +68,7 @@ export interface Submitter {
   /** Returns the error for an input that the leader has refused. Default: the leader's. */
   explainInvalid?(command: SentCommand, encoded: EncodedCommand, error: RaftNodeError): RaftNodeError;
   /** Whether a call repeats a command although the hashes of their inputs differ, because a schema has changed one of them. */
-  isRetryOf(first: Fingerprints, call: Call): Promise<boolean>;
+  isRetryOf(first: Fingerprints, call: CommandCall): Promise<boolean>;
   /** Whether the applied state proves that an idempotency key was used, even if the ledger no longer has its outcome. */
   hasTraceOf(key: string): boolean;
 }

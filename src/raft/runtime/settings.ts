@@ -26,7 +26,7 @@ export interface NodeSettings {
 }
 
 /** @throws RaftNodeError `invalidArgument` naming the option. */
-export function nodeSettings(options: RuntimeOptions): NodeSettings {
+export function resolveOptions(options: RuntimeOptions): NodeSettings {
   const { log, stateMachine, clock = systemClock, randomInt = cryptoRandomInt } = options;
   const limits = completeLimits(options.limits);
   const tickIntervalMs = completeTickInterval(options.tickIntervalMs);

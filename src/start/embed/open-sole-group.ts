@@ -3,7 +3,7 @@
 import { isMember, type Membership, wasRemoved } from "../../raft/runtime/membership/membership.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { type HostDiscovery, prepareDiscovery } from "../../server/discovery/host-discovery.js";
-import type { OpenGroup } from "../../server/group/open-group.js";
+import type { RunningGroup } from "../../server/group/open-group.js";
 import { GROUP_ZERO } from "../../server/group-zero.js";
 import { HostedGroups } from "../../server/host/groups/hosted-groups.js";
 import type { HostProcess } from "../../server/process/host-process.js";
@@ -12,7 +12,7 @@ import type { Logger } from "../../util/logger.js";
 import type { NodePlan } from "./node-plan.js";
 
 export interface SoleGroup<M extends StateMachine> {
-  readonly open: OpenGroup<M>;
+  readonly open: RunningGroup<M>;
   /** Undefined without `addresses`. */
   readonly discovery: HostDiscovery | undefined;
   /** Closes the group and its process. */

@@ -11,10 +11,10 @@ import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
 import type { Transport, UnaryResponse } from "@connectrpc/connect";
 import { clientDialer } from "../../client/client-dialer.js";
 import { NodeMonitor } from "../../client/cluster/node-monitor.js";
-import { troubleError } from "../../client/cluster/unary-attempts.js";
+import { UnaryAttempts } from "../../client/cluster/unary-attempts.js";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "../../client/endpoints.js";
 import { clientError, failureOf, PlacementError } from "../../client/error.js";
-import { type CallLimits, type CallPlan, Failover } from "../../client/failover.js";
+import { type CallLimits, type CallPlan, Failover, type Send } from "../../client/failover.js";
 import { clusterIdProblem } from "../../client/known-cluster.js";
 import { KnownNodes } from "../../client/known-nodes.js";
 import { CLIENT_OPTIONS, checkSpellingOfOptions } from "../../client/misspelt-options.js";
@@ -24,6 +24,7 @@ import { WriteIds } from "../../client/write-ids.js";
 import { ReadConsistency } from "../../gen/raftnode/common_pb.js";
 import { KvService } from "../../gen/raftnode/kv_pb.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
+import type { Cancel } from "../../util/clock.js";
 import { shown } from "../../util/shown.js";
 import { SnapshotStreamInvalid } from "./snapshot.js";
 import { OpeningWatches } from "./watch.js";
@@ -171,30 +172,27 @@ export class ClientChannel {
     request: MessageInitShape<I>,
     limits: CallLimits | undefined,
   ): Promise<UnaryResponse<I, O>> {
+    const send: Send<UnaryResponse<I, O>> = (transport, { signal, timeoutMs, headers }) =>
+      transport.unary(method, signal, timeoutMs, headers, request);
     const mayMove = (!plan.changes || plan.retryUnknown) && plan.endpoint === undefined;
-    const abandoned: Promise<UnaryResponse<I, O>>[] = [];
-    return this.failover.run(plan, limits, (transport, { signal, timeoutMs, headers }, endpoint) => {
-      const response = transport.unary(method, signal, timeoutMs, headers, request);
-      return mayMove ? this.#unlessInTrouble(endpoint, response, abandoned) : response;
-    });
+    return mayMove ? this.#runMovable(plan, limits, send) : this.failover.run(plan, limits, send);
   }
 
-  /**
-   * Fails an attempt early if another node is better. A silent node may only be busy, so it is left to the attempt's timeout.
-   * @param abandoned collects the call's attempts that were failed early. One that still succeeds completes the call
-   */
-  #unlessInTrouble<T>(endpoint: string, response: Promise<T>, abandoned: Promise<T>[]): Promise<T> {
-    return new Promise((resolve, reject) => {
-      const stop = this.monitor.attempts.watch(endpoint, (trouble) => {
-        if (trouble === "silent") return;
-        stop();
-        abandoned.push(response);
-        reject(troubleError(endpoint, trouble));
+  /** Leaves a node early if another is better. A silent node may only be busy, so it is left to the attempt's timeout. */
+  #runMovable<T>(plan: CallPlan, limits: CallLimits | undefined, send: Send<T>): Promise<T> {
+    const attempts = new UnaryAttempts<T>([], () => false, false);
+    const watched: Send<T> = (transport, options, endpoint) => {
+      let stop: Cancel | undefined;
+      const response = attempts.run(endpoint, (leave) => {
+        const sent = send(transport, options, endpoint);
+        stop = this.monitor.attempts.watch(endpoint, (trouble) => trouble !== "silent" && leave(trouble));
+        return sent;
       });
-      response.then(stop, stop);
-      response.then(resolve, reject);
-      for (const earlier of abandoned) earlier.then(resolve).then(stop, () => {});
-    });
+      return response.finally(stop);
+    };
+    return this.failover
+      .run(plan, limits, (...attempt) => attempts.lateResponse ?? watched(...attempt))
+      .finally(() => attempts.end());
   }
 
   /** @param signal the caller's signal, which `open` listens to */

@@ -5,12 +5,12 @@ import { LeaseHolder, type Renewal, SYSTEM_HOLDER_CLOCK } from "../../protocol/l
 import { rejectingLater } from "../../util/next-turn.js";
 
 /** The lifetime of a lease after one grant or renewal. */
-export interface LeaseTerm extends Renewal {
+export interface LeasePeriod extends Renewal {
   readonly id: bigint;
 }
 
 export interface LeaseContext {
-  readonly keep: (id: bigint, call: { readonly deadlineMs: number }) => Promise<LeaseTerm>;
+  readonly keep: (id: bigint, call: { readonly deadlineMs: number }) => Promise<LeasePeriod>;
   readonly revoke: (id: bigint) => Promise<unknown>;
   readonly random: () => number;
 }
@@ -28,7 +28,7 @@ export class Lease implements AsyncDisposable {
   readonly #holder: LeaseHolder;
 
   /** @internal Programs call `grantLease`. */
-  constructor(term: LeaseTerm, context: LeaseContext) {
+  constructor(term: LeasePeriod, context: LeaseContext) {
     this.id = term.id;
     this.ttlMs = term.ttlMs;
     this.#context = context;

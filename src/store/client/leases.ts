@@ -10,7 +10,7 @@ import { withJson } from "../../raft/core/json-view.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import type { ClientChannel } from "./channel.js";
-import { Lease, type LeaseTerm } from "./lease.js";
+import { Lease, type LeasePeriod } from "./lease.js";
 
 const LEASES_PER_PAGE = 10_000;
 
@@ -77,7 +77,7 @@ export class ClientLeases {
     for (const lease of this.#held) lease.abandon();
   }
 
-  #hold(term: LeaseTerm): Lease {
+  #hold(term: LeasePeriod): Lease {
     const lease = new Lease(term, {
       keep: (id, call) => this.#renew(id, call),
       revoke: (id) => this.revoke(id),
@@ -104,7 +104,7 @@ export class ClientLeases {
    * Renews a new lease within the deadline of the grant call. If that fails but the lease has time left, it keeps retrying by
    * itself.
    */
-  async #renewGranted(term: LeaseTerm, options: RequestOptions): Promise<LeaseTerm> {
+  async #renewGranted(term: LeasePeriod, options: RequestOptions): Promise<LeasePeriod> {
     const { deadlineMs = this.channel.failover.deadlineMs, signal } = options;
     const leftMs = deadlineMs - elapsedMs(term.sent);
     try {
@@ -120,7 +120,7 @@ export class ClientLeases {
   }
 
   /** The TTL counts from the successful attempt, not from earlier ones. */
-  #renew(id: bigint, options: RequestOptions | undefined): Promise<LeaseTerm> {
+  #renew(id: bigint, options: RequestOptions | undefined): Promise<LeasePeriod> {
     return this.channel.failover.run(
       { changes: false, retryUnknown: false },
       options,

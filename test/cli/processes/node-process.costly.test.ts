@@ -13,7 +13,7 @@ import {
 } from "node:fs";
 import { dirname, join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { NodeProcess } from "../../../src/cli/processes/node-process.js";
+import { ChildNode } from "../../../src/cli/processes/node-process.js";
 import { soon } from "../../store/memory-node.js";
 import { openFiles } from "../../support/open-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -34,7 +34,7 @@ test("rotates a long log at each start and appends to a short one", async () => 
   const logFile = join(temporaryFolder(), "logs", "node-1.jsonl");
   mkdirSync(dirname(logFile));
   const start = async () => {
-    const node = NodeProcess.start({ name: "node 1", args: [], logFile });
+    const node = ChildNode.start({ name: "node 1", args: [], logFile });
     await expect(node.listening).rejects.toThrow(
       `node 1 exited with status 1 while starting; its log is ${logFile}`,
     );
@@ -60,7 +60,7 @@ test("does not inherit node settings from the environment", async () => {
   onTestFinished(() => {
     vi.unstubAllEnvs();
   });
-  const node = NodeProcess.start({ name: "node 1", args: [], logFile });
+  const node = ChildNode.start({ name: "node 1", args: [], logFile });
   await expect(node.listening).rejects.toThrow("while starting");
   const log = readFileSync(logFile, "utf8");
   expect(log).toContain("PLACEMENT_ENDPOINTS");
@@ -73,7 +73,7 @@ test("times out a slow start, kills a slow stop, and leaves no timer behind", as
     vi.useRealTimers();
   });
   const logFile = join(temporaryFolder(), "logs", "node-1.jsonl");
-  const newProcess = () => NodeProcess.start({ name: "node 1", args: [], logFile });
+  const newProcess = () => ChildNode.start({ name: "node 1", args: [], logFile });
 
   const inTime = newProcess();
   expect(await inTime.stop(60_000)).toBe(true);
@@ -95,7 +95,7 @@ test("times out a slow start, kills a slow stop, and leaves no timer behind", as
 });
 
 describe("a fake child process", () => {
-  function start(behaviour: Behaviour = {}, kind = NodeProcess) {
+  function start(behaviour: Behaviour = {}, kind = ChildNode) {
     const nodes = standInForNodes(behaviour);
     const logFile = join(temporaryFolder(), "node-1.jsonl");
     const node = kind.start({ name: "node 1", args: ["--id", "1"], logFile });
@@ -164,7 +164,7 @@ describe("a fake child process", () => {
   ])("rotates a log of %d bytes: %s", async (bytes, isRotated) => {
     const { node } = start();
     truncateSync(node.logFile, bytes);
-    await NodeProcess.start({ name: "node 1", args: [], logFile: node.logFile }).kill();
+    await ChildNode.start({ name: "node 1", args: [], logFile: node.logFile }).kill();
     expect(existsSync(`${node.logFile}.old`)).toBe(isRotated);
   });
 
@@ -178,7 +178,7 @@ describe("a fake child process", () => {
     const exit = emitterOf("exit");
     // The module is loaded again so that its exit handler can be told apart from others.
     const again = "../../../src/cli/processes/node-process.js?again";
-    const { NodeProcess: kind }: { NodeProcess: typeof NodeProcess } = await import(again);
+    const { ChildNode: kind }: { ChildNode: typeof ChildNode } = await import(again);
     const [runs, ended] = [start({}, kind), start({}, kind)];
     await ended.node.stop(60_000);
     const kill = vi.spyOn(ended.standIn.child, "kill");

@@ -8,7 +8,7 @@ import { expect, test } from "vitest";
 import { HardStateSchema } from "../../../src/gen/eraftpb_pb.js";
 import { newHardState } from "../../../src/raft/core/messages.js";
 import { findHolder } from "../../../src/raft/storage/folder-lock.js";
-import type { GroupChange } from "../../../src/raft/storage/log/group-change.js";
+import type { GroupLogChange } from "../../../src/raft/storage/log/group-change.js";
 import { loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
 import { RECORD_KEYS, type RecordKey } from "../../../src/raft/storage/log/records/keys.js";
 import {
@@ -46,7 +46,7 @@ interface Case {
   readonly bytes?: (intact: Buffer) => Buffer;
   /** Records with valid checksums to put into a valid file. */
   readonly records?: readonly (readonly [RecordKey, Uint8Array])[];
-  readonly change?: Partial<GroupChange>;
+  readonly change?: Partial<GroupLogChange>;
   /** The identity that opens the folder. */
   readonly by?: Partial<LogIdentity>;
   readonly code: string;

@@ -13,7 +13,7 @@ import type { GroupLog, GroupLogOptions } from "../../../src/raft/storage/group-
 import { GroupLogs, type GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
 import { LmdbStorage, type LmdbStorageOptions } from "../../../src/raft/storage/lmdb-storage.js";
 import { LogEnvironment } from "../../../src/raft/storage/log/environment.js";
-import type { GroupChange } from "../../../src/raft/storage/log/group-change.js";
+import type { GroupLogChange } from "../../../src/raft/storage/log/group-change.js";
 import { loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
 import type { SharedLog } from "../../../src/raft/storage/log/shared-log.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
@@ -96,7 +96,7 @@ export async function openGroup(
 }
 
 /** Builds a raw batch change, for group 0 by default, that bypasses the log. */
-export function changeOf(change: Partial<GroupChange>): GroupChange {
+export function changeOf(change: Partial<GroupLogChange>): GroupLogChange {
   const extent = { boundary: { index: 0n, term: 0n }, last: 0n };
   const hardState = newHardState(0n, 0n, 0n);
   const replacedFrom = change.entries?.[0]?.index;
@@ -104,7 +104,10 @@ export function changeOf(change: Partial<GroupChange>): GroupChange {
 }
 
 /** Writes raw changes to the file of a closed log. */
-export async function writeChanges(file: string, ...changes: readonly Partial<GroupChange>[]): Promise<void> {
+export async function writeChanges(
+  file: string,
+  ...changes: readonly Partial<GroupLogChange>[]
+): Promise<void> {
   const environment = await LogEnvironment.open(file, await loadLogFile(file));
   await environment.write(changes.map(changeOf));
   await environment.close();

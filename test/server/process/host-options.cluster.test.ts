@@ -13,7 +13,7 @@ import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { type Connection, connectionKey } from "../../../src/rpc/connection.js";
 import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
-import type { OpenGroup } from "../../../src/server/group/open-group.js";
+import type { RunningGroup } from "../../../src/server/group/open-group.js";
 import { peerRoutes } from "../../../src/server/group/peer-routes.js";
 import { preferredLeader } from "../../../src/server/group/preferred-leader.js";
 import type { CheckedHostOptions } from "../../../src/server/process/host-options.js";
@@ -143,7 +143,7 @@ test.each([
 type ChosenOptions = Required<Omit<GroupOptions<TextStateMachine>, "stateMachine" | "onOpen">>;
 
 interface Opened {
-  readonly open: OpenGroup<TextStateMachine>;
+  readonly open: RunningGroup<TextStateMachine>;
   /** The options that the node was started with. */
   readonly node: RaftNodeOptions | undefined;
   /** The folder passed to the state machine. */

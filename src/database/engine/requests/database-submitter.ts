@@ -9,7 +9,7 @@ import { fingerprintOfBytes } from "../../ledger/fingerprint.js";
 import { withDeletionAdvice } from "../../protocol/values/library-limits.js";
 import type { DecodedInput } from "../../sending/decoded-input.js";
 import {
-  type Call,
+  type CommandCall,
   type CommandForm,
   type EncodedCommand,
   type Fingerprints,
@@ -114,7 +114,7 @@ export class DatabaseSubmitter implements Submitter {
     return error;
   }
 
-  async isRetryOf({ ofParsed }: Fingerprints, { command, input }: Call): Promise<boolean> {
+  async isRetryOf({ ofParsed }: Fingerprints, { command, input }: CommandCall): Promise<boolean> {
     const { name } = command;
     try {
       if (fingerprintOfBytes(name, encodePlain(name, input)) !== ofParsed) return false;

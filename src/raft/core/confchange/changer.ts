@@ -16,7 +16,7 @@ export interface TrackedMembership {
   get(id: NodeId): object | undefined;
 }
 
-export interface MembershipChange {
+export interface ChangedConfig {
   readonly conf: Configuration;
   readonly changes: readonly ProgressChange[];
 }
@@ -26,7 +26,7 @@ export interface MembershipChange {
  * @throws ConfChangeError when more than one voter would change, none would be left, or the group is in a joint
  *   configuration.
  */
-export function simple(tracker: TrackedMembership, changes: readonly ConfChangeSingle[]): MembershipChange {
+export function simple(tracker: TrackedMembership, changes: readonly ConfChangeSingle[]): ChangedConfig {
   if (tracker.conf.voters.isJoint()) {
     throw new ConfChangeError("can't apply simple config change in joint config");
   }
@@ -48,7 +48,7 @@ export function enterJoint(
   tracker: TrackedMembership,
   autoLeave: boolean,
   changes: readonly ConfChangeSingle[],
-): MembershipChange {
+): ChangedConfig {
   if (tracker.conf.voters.isJoint()) throw new ConfChangeError("config is already joint");
   const draft = new Draft(tracker);
   if (draft.incoming.size === 0) throw new ConfChangeError("can't make a zero-voter config joint");
@@ -62,7 +62,7 @@ export function enterJoint(
  * Drops the outgoing half and turns the demoted voters into learners. raft-rs: `Changer::leave_joint`.
  * @throws ConfChangeError when the group is not in a joint configuration.
  */
-export function leaveJoint(tracker: TrackedMembership): MembershipChange {
+export function leaveJoint(tracker: TrackedMembership): ChangedConfig {
   if (!tracker.conf.voters.isJoint()) throw new ConfChangeError("can't leave a non-joint config");
   const draft = new Draft(tracker);
   draft.leave();
@@ -150,7 +150,7 @@ class Draft {
     this.outgoing = new Set();
   }
 
-  finish(): MembershipChange {
+  finish(): ChangedConfig {
     const conf: Configuration = Object.freeze({
       voters: new JointConfig(new MajorityConfig(this.incoming), new MajorityConfig(this.outgoing)),
       learners: new NodeIdSet(this.learners),

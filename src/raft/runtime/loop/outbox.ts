@@ -17,7 +17,7 @@ import { Acknowledgements } from "./acknowledgements.js";
 import { CommitNotices } from "./commit-notices.js";
 import { SpareHeartbeats } from "./spare-heartbeats.js";
 
-export interface OutboxParts {
+export interface PeerOutboxParts {
   readonly node: RawNode;
   readonly transport: Pick<PeerTransport, "send">;
   readonly hooks: () => Pick<HookList, "mark" | "stamp">;
@@ -35,7 +35,7 @@ export class Outbox implements MessageHooks {
 
   constructor(
     private readonly context: Pick<NodeContext, "clock" | "metrics" | "wake">,
-    private readonly parts: OutboxParts,
+    private readonly parts: PeerOutboxParts,
   ) {}
 
   /** Stamps messages and sends them at once. Parts call it for their own messages, such as a wake-up signal. */

@@ -4,7 +4,7 @@
 import type { Entry } from "../../../gen/eraftpb_pb.js";
 import { LogDatabase } from "../../../gen/records/raft_pb.js";
 import { type LogIndex, maxOf } from "../../core/types.js";
-import type { GroupChange } from "./group-change.js";
+import type { GroupLogChange } from "./group-change.js";
 import { type ReadableDatabase, seekIn } from "./readable-database.js";
 import { entryKey, readEntryKey, recordKeyBytes } from "./records/keys.js";
 import { sealRecord } from "./records/record-codec.js";
@@ -14,7 +14,7 @@ import { type EntrySource, firstGroupSource, readStoredEntries } from "./stored-
 import type { WriteSet } from "./write-set.js";
 
 export type FirstGroupChange = Pick<
-  GroupChange,
+  GroupLogChange,
   "records" | "entries" | "replacedFrom" | "garbage" | "extent"
 >;
 

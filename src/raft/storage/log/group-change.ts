@@ -6,7 +6,7 @@ import type { IndexSpan } from "./garbage.js";
 import type { RecordKey } from "./records/keys.js";
 import type { LogExtent } from "./records/record-values.js";
 
-export interface GroupChange {
+export interface GroupLogChange {
   readonly groupId: GroupId;
   /** The changed records. Except in group 0, these omit the values that `extent` and `hardState` carry. */
   readonly records: ReadonlyMap<RecordKey, Uint8Array>;

@@ -2,7 +2,7 @@
 
 import { LogDatabase } from "../../../gen/records/raft_pb.js";
 import type { GroupId } from "../../core/types.js";
-import type { GroupChange } from "./group-change.js";
+import type { GroupLogChange } from "./group-change.js";
 import { type ReadableDatabase, seekIn } from "./readable-database.js";
 import { groupEntryKey, groupRecordKey } from "./records/group-keys.js";
 import { GROUP_RECORD_KEYS, type GroupRecordKey } from "./records/keys.js";
@@ -25,7 +25,7 @@ export class GroupStore {
   }
 
   /** Adds the changes to `writes`. */
-  prepare(changes: readonly GroupChange[], encoder: RunEncoder, hasRuns: boolean, writes: WriteSet): void {
+  prepare(changes: readonly GroupLogChange[], encoder: RunEncoder, hasRuns: boolean, writes: WriteSet): void {
     // The records follow all entries, which the receipt then lists as one span.
     const records: StoredItem[] = [];
     for (const change of changes) {
@@ -87,7 +87,7 @@ export class GroupStore {
 }
 
 /** @param sequence the sequence number of the next entry to be written */
-function groupRecords(change: GroupChange, sequence: number, checksum: number): StoredItem[] {
+function groupRecords(change: GroupLogChange, sequence: number, checksum: number): StoredItem[] {
   const { groupId, extent, hardState } = change;
   const records: StoredItem[] = [];
   const add = (key: GroupRecordKey, payload: Uint8Array): void => {

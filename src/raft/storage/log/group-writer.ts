@@ -4,7 +4,7 @@ import type { HardState } from "../../../gen/eraftpb_pb.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
 import type { LogChange, StoredLog } from "./batch-plan.js";
 import type { Garbage } from "./garbage.js";
-import type { GroupChange } from "./group-change.js";
+import type { GroupLogChange } from "./group-change.js";
 import type { LogExtent } from "./records/record-values.js";
 
 const NOTHING_WRITTEN = Promise.resolve();
@@ -80,7 +80,7 @@ export class GroupWriter implements StoredLog {
   }
 
   /** Records that a batch is on disk. Entries that a `waiting` change will replace do not count as durable. */
-  written({ extent, hardState }: GroupChange, waiting: readonly LogChange[]): void {
+  written({ extent, hardState }: GroupLogChange, waiting: readonly LogChange[]): void {
     this.#extent = extent;
     this.#hardState = hardState;
     this.#unsyncedReady = waiting.find(({ readyNumber }) => readyNumber !== undefined)?.readyNumber;

@@ -16,7 +16,7 @@ import { NO_LOG } from "./batch-plan.js";
 import { DEFAULT_COMPACT_FILE_BYTES, FileCompaction } from "./compaction/file-compaction.js";
 import { EntryCache } from "./entry-cache.js";
 import type { LogEnvironment } from "./environment.js";
-import type { GroupChange } from "./group-change.js";
+import type { GroupLogChange } from "./group-change.js";
 import { GroupWriter } from "./group-writer.js";
 import { IdleFlush } from "./idle-flush.js";
 import { KeyChanges } from "./key-changes.js";
@@ -303,7 +303,7 @@ export class LogFile {
   }
 
   /** The receipts of a removed group are deleted in the batch of its tombstone. */
-  #takeKeyChanges(changes: readonly GroupChange[]): KeyChanges | undefined {
+  #takeKeyChanges(changes: readonly GroupLogChange[]): KeyChanges | undefined {
     if (this.#environment.keys !== undefined || this.#keyChanges !== undefined)
       for (const { groupId, tombstone } of changes)
         if (tombstone !== undefined) this.keyChanges().clear(groupId);

@@ -4,7 +4,7 @@
 
 import type { GroupId } from "../../core/types.js";
 import { EntryPositions } from "./entry-positions.js";
-import type { GroupChange } from "./group-change.js";
+import type { GroupLogChange } from "./group-change.js";
 import { type GroupEntryKey, groupEntryKey, readGroupKey } from "./records/group-keys.js";
 import { groupChecksum } from "./records/record-codec.js";
 
@@ -83,7 +83,7 @@ export class SharedLog {
   }
 
   /** Applies a batch's changes to a group. Returns the sequence number of its first new entry. */
-  write(group: SharedGroup, { entries, extent }: Pick<GroupChange, "entries" | "extent">): number {
+  write(group: SharedGroup, { entries, extent }: Pick<GroupLogChange, "entries" | "extent">): number {
     const { positions } = group;
     const first = entries[0]?.index;
     const count = entries.length;

@@ -9,7 +9,7 @@ import { newHardState } from "../../core/messages.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
 import { FolderLock } from "../folder-lock.js";
 import { NO_LOG } from "../log/batch-plan.js";
-import type { GroupChange } from "../log/group-change.js";
+import type { GroupLogChange } from "../log/group-change.js";
 import { type LoadedFile, loadLogFile } from "../log/loading/load-log.js";
 import type { LoadedLog } from "../log/loading/loaded-log.js";
 import { openLoadedFile } from "../log/loading/open-log.js";
@@ -100,7 +100,7 @@ export class MembershipRewrite {
     return this.lock.release();
   }
 
-  #rewritten(groupId: GroupId, membership: MembershipRecord): GroupChange {
+  #rewritten(groupId: GroupId, membership: MembershipRecord): GroupLogChange {
     const { extent, hardState: before } = this.logOf(groupId);
     // Start a new term, so that messages from the old majority are stale.
     const hardState = newHardState(before.term + 1n, 0n, before.commit);
@@ -111,7 +111,7 @@ export class MembershipRewrite {
   }
 }
 
-function emptyChange(groupId: GroupId): GroupChange {
+function emptyChange(groupId: GroupId): GroupLogChange {
   const { extent, hardState } = NO_LOG;
   return { groupId, records: new Map(), entries: [], extent, hardState };
 }

@@ -30,7 +30,7 @@ export interface OpenGroups {
 }
 
 /** The operations that the shared transport performs for each group. */
-export interface GroupServices {
+export interface SharedServices {
   readonly maxCommandBytes: number;
   isDown(id: NodeId): boolean;
   send(group: GroupTransport, messages: readonly Message[]): void;
@@ -52,7 +52,7 @@ export class GroupTransport implements PeerTransport, OpenGroup, SendingGroup {
     readonly id: GroupId,
     readonly inbox: PeerInbox,
     readonly snapshots: SnapshotStore,
-    private readonly services: GroupServices,
+    private readonly services: SharedServices,
   ) {}
 
   get maxCommandBytes(): number {

@@ -86,7 +86,7 @@ export class PeerConnector {
         if (identityHeader !== undefined) this.options.onIdentityRejected?.(id, identityHeader);
       },
     };
-    const headers = new CallHeaders(this.options, id).now;
+    const headers = new PeerHeaders(this.options, id).now;
     const link = new PeerLink(session, clock, limits);
     const createChannel = () => new EnvelopeChannel(link, headers);
     const sender = new PeerSender({ to: id, createChannel, limits, clock, failures, contact });
@@ -120,7 +120,7 @@ interface CallHeadersOptions extends PeerIdentity {
 }
 
 /** The headers of every call to a peer: this node's identity and its credentials. */
-export class CallHeaders {
+export class PeerHeaders {
   readonly #options: CallHeadersOptions;
   #headers: Readonly<Record<string, string>>;
 

@@ -30,7 +30,7 @@ import { encodeMessages } from "../wire/envelope.js";
 import { FairQueue } from "./fair-queue.js";
 import { RateLimiter } from "./rate-limiter.js";
 import { bodyOf, isSmall } from "./snapshot-descriptor.js";
-import { type MessageParts, upload } from "./streaming-upload.js";
+import { type EncodedMessage, upload } from "./streaming-upload.js";
 
 /** The group that a snapshot belongs to. */
 export interface SnapshotGroup extends SendingGroup {
@@ -238,7 +238,7 @@ export class SnapshotSender {
   ): Promise<number> {
     const { limits, clock } = this.#options;
     const watch = new StallWatch(clock, limits.snapshotStallMs, signal);
-    const install = async (messages: AsyncIterable<MessageParts>): Promise<InstallSnapshotResponse> => {
+    const install = async (messages: AsyncIterable<EncodedMessage>): Promise<InstallSnapshotResponse> => {
       const call = {
         path: INSTALL_SNAPSHOT_PATH,
         headers: target.headers(),
@@ -279,7 +279,7 @@ export class SnapshotSender {
     from: number,
     size: number,
     watch: StallWatch,
-  ): AsyncGenerator<MessageParts> {
+  ): AsyncGenerator<EncodedMessage> {
     const { limits, clock } = this.#options;
     const startedMs = clock.nowMs();
     yield headerPart(target, encoded, false);
@@ -330,7 +330,7 @@ function refusingReceipts(target: SnapshotTarget, reader: SnapshotReader): Pick<
   };
 }
 
-function headerPart({ group }: SnapshotTarget, message: Uint8Array, probe: boolean): MessageParts {
+function headerPart({ group }: SnapshotTarget, message: Uint8Array, probe: boolean): EncodedMessage {
   const part = { case: "header", value: { message, probe, groupId: group.id } } as const;
   return [toBinary(InstallSnapshotRequestSchema, create(InstallSnapshotRequestSchema, { part }))];
 }
@@ -351,6 +351,6 @@ export function chunkPrefix(offset: number, dataBytes: number): Uint8Array {
     .finish();
 }
 
-async function* only(message: MessageParts): AsyncGenerator<MessageParts> {
+async function* only(message: EncodedMessage): AsyncGenerator<EncodedMessage> {
   yield message;
 }

@@ -18,7 +18,7 @@ export interface UploadOptions {
 }
 
 /** One encoded message, as parts that are concatenated on the wire. */
-export type MessageParts = readonly Uint8Array[];
+export type EncodedMessage = readonly Uint8Array[];
 
 /**
  * Sends each message after the previous one has left this process, and resolves with the response. Sending stops if the peer
@@ -28,7 +28,7 @@ export type MessageParts = readonly Uint8Array[];
 export async function upload(
   source: StreamSource,
   { path, headers, maxResponseBytes, signal }: UploadOptions,
-  messages: AsyncIterable<MessageParts>,
+  messages: AsyncIterable<EncodedMessage>,
 ): Promise<Uint8Array> {
   signal.throwIfAborted();
   const request = await source.request("POST", path, { ...headers, ...STREAM_HEADERS });
@@ -61,7 +61,7 @@ export async function upload(
 }
 
 /** Resolves when everything is written or the stream has ended. Rejects only if `messages` throws. */
-async function sendAll(stream: ClientHttp2Stream, messages: AsyncIterable<MessageParts>): Promise<void> {
+async function sendAll(stream: ClientHttp2Stream, messages: AsyncIterable<EncodedMessage>): Promise<void> {
   let written = (): void => {};
   stream.once("close", () => written());
   for await (const parts of messages) {

@@ -14,7 +14,7 @@ export type Operand =
   | { readonly field: "value"; readonly value: Uint8Array }
   | { readonly field: "version" | "createRevision" | "modRevision" | "lease"; readonly value: bigint };
 
-export interface Comparison {
+export interface KeyComparison {
   /** The comparison must hold for every key in the span. An empty span compares like a missing key. */
   readonly span: KeySpan;
   readonly relation: Relation;
@@ -33,7 +33,7 @@ const LARGE_VALUE_BYTES = 16 * 1024;
 /** @throws ReadBudgetExceeded */
 export function* allHold(
   { reader, restoredRevisions }: ComparedStore,
-  comparisons: readonly Comparison[],
+  comparisons: readonly KeyComparison[],
   budget?: ReadBudget,
 ): Work<boolean> {
   for (const comparison of comparisons) {
@@ -61,7 +61,7 @@ export function* allHold(
 }
 
 export function holds(
-  { relation, operand }: Comparison,
+  { relation, operand }: KeyComparison,
   record: KvRecord | undefined,
   restored: readonly bigint[],
 ): boolean {

@@ -13,7 +13,7 @@ import type { Work } from "../../../util/work.js";
 import { LIMITS } from "../kv-formats.js";
 import { keyText } from "../kv-key.js";
 import type { LeaseProblem } from "../metadata/kv-leases.js";
-import type { Comparison, Relation } from "./kv-comparison.js";
+import type { KeyComparison, Relation } from "./kv-comparison.js";
 import { tooManyKeys } from "./kv-delete-range.js";
 import { COMPARED, KEY_NOT_FOUND } from "./kv-etcd-check.js";
 import {
@@ -65,7 +65,7 @@ export function etcdTransaction({ compare, success, failure }: TxnRequest, entry
   return { compare: compare.map(comparisonOf), success: operations(success), failure: operations(failure) };
 }
 
-function comparisonOf({ key, rangeEnd, result, target, targetUnion }: Compare): Comparison {
+function comparisonOf({ key, rangeEnd, result, target, targetUnion }: Compare): KeyComparison {
   const field = COMPARED[target];
   const given = targetUnion.value;
   return {

@@ -4,11 +4,11 @@ import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import type { LeaseProblem } from "../metadata/kv-leases.js";
 import type { RangeQuery, RangeResult } from "../ranges/kv-range.js";
-import type { Comparison } from "./kv-comparison.js";
+import type { KeyComparison } from "./kv-comparison.js";
 import type { Deleted, Deletion } from "./kv-delete-range.js";
 
 export interface Transaction {
-  readonly compare: readonly Comparison[];
+  readonly compare: readonly KeyComparison[];
   readonly success: readonly Operation[];
   readonly failure: readonly Operation[];
 }

@@ -26,7 +26,7 @@ import {
 } from "../kv-limits.js";
 import { keyValue, keyValues } from "../kv-record.js";
 import type { LeaseProblem } from "../metadata/kv-leases.js";
-import type { Comparison, Relation } from "./kv-comparison.js";
+import type { KeyComparison, Relation } from "./kv-comparison.js";
 import { tooManyKeys } from "./kv-delete-range.js";
 import type { Operation, OperationResult } from "./kv-operations.js";
 import { tooManyReads } from "./kv-read-budget.js";
@@ -77,7 +77,7 @@ export function* applyTxn(view: KvView, txn: TxnRequest): Work<{ readonly txn: T
   };
 }
 
-export function comparisonOf({ key, relation, target }: Compare): Comparison {
+export function comparisonOf({ key, relation, target }: Compare): KeyComparison {
   const span = singleSpan(key);
   if (target.case === "value")
     return { span, relation: RELATIONS[relation], operand: { field: "value", value: target.value } };

@@ -60,7 +60,7 @@ interface Leadership {
   confirmedMs: number;
 }
 
-export class Lessor {
+export class KvLessor {
   readonly #options: LessorOptions;
   readonly #clock: LeaseClock;
   readonly #cancels: readonly Cancel[];

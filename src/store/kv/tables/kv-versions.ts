@@ -5,10 +5,10 @@ import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { type Bounds, type Chunk, mergeChunks, type Row } from "../../../util/rows.js";
 import { keyBytes } from "../kv-key.js";
 import { BufferedTable, type TableBatch } from "./buffered-table.js";
-import { ChangeLog } from "./change-log.js";
 import { type Change, type LogPosition, positionAfter, positionKey, readPosition } from "./change-pages.js";
 import { DELETION_CODEC, RECORD_CODEC, VERSION_CODEC, versionKey, versionPrefix } from "./codecs.js";
 import { type KeyBlock, KeyCounts } from "./key-counts.js";
+import { RevisionLog } from "./revision-log.js";
 import type { TableFile } from "./rows.js";
 import { isLong, storedKey } from "./stored-keys.js";
 
@@ -29,7 +29,7 @@ const MAX_RESOLVED_BYTES = 512 * 1024;
 const LOOKUP_BYTES = 8 * 1024;
 
 export class KvVersions {
-  readonly log: ChangeLog;
+  readonly log: RevisionLog;
   readonly #records: BufferedTable<KvRecord>;
   readonly #versions: BufferedTable<true>;
   readonly #deletions: BufferedTable<bigint>;
@@ -37,7 +37,7 @@ export class KvVersions {
 
   /** @param file if undefined, everything stays in memory */
   constructor(file?: () => TableFile) {
-    this.log = new ChangeLog(file);
+    this.log = new RevisionLog(file);
     this.#records = new BufferedTable(RECORD_CODEC, file);
     this.#versions = new BufferedTable(VERSION_CODEC, file);
     this.#deletions = new BufferedTable(DELETION_CODEC, file);

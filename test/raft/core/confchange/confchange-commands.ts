@@ -8,9 +8,9 @@ import {
   ConfChangeType,
 } from "../../../../src/gen/eraftpb_pb.js";
 import {
+  type ChangedConfig,
   enterJoint,
   leaveJoint,
-  type MembershipChange,
   simple,
 } from "../../../../src/raft/core/confchange/changer.js";
 import { ConfChangeError } from "../../../../src/raft/core/errors.js";
@@ -72,7 +72,7 @@ export function describeConfiguration(conf: Configuration): string {
   ].join("");
 }
 
-function carryOut(tracker: ProgressTracker, { command, args, input }: DatadrivenCase): MembershipChange {
+function carryOut(tracker: ProgressTracker, { command, args, input }: DatadrivenCase): ChangedConfig {
   const changes = parseChanges(input);
   const unknown = args.find(({ key }) => command !== "enter-joint" || key !== "autoleave");
   if (unknown !== undefined) throw new Error(`unknown argument ${unknown.key}`);

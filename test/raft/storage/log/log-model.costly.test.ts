@@ -10,7 +10,7 @@ import { maxOf, minOf } from "../../../../src/raft/core/types.js";
 import { type LogChange, planBatch, type StoredLog } from "../../../../src/raft/storage/log/batch-plan.js";
 import { type CachingLog, EntryCache } from "../../../../src/raft/storage/log/entry-cache.js";
 import { Garbage } from "../../../../src/raft/storage/log/garbage.js";
-import type { GroupChange } from "../../../../src/raft/storage/log/group-change.js";
+import type { GroupLogChange } from "../../../../src/raft/storage/log/group-change.js";
 import { LogView } from "../../../../src/raft/storage/log/log-view.js";
 import type { LogExtent } from "../../../../src/raft/storage/log/records/record-values.js";
 import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/run-codec.js";
@@ -252,7 +252,7 @@ class Harness {
     };
   }
 
-  #delete({ replacedFrom, garbage }: GroupChange): void {
+  #delete({ replacedFrom, garbage }: GroupLogChange): void {
     for (const index of this.#disk.keys()) {
       const isGarbage = garbage !== undefined && index >= garbage.from && index <= garbage.to;
       if (isGarbage || (replacedFrom !== undefined && index >= replacedFrom)) this.#disk.delete(index);

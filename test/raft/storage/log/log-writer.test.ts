@@ -7,7 +7,7 @@ import { describe, expect, test } from "vitest";
 import { HardStateSchema } from "../../../../src/gen/eraftpb_pb.js";
 import { newHardState } from "../../../../src/raft/core/messages.js";
 import { Garbage } from "../../../../src/raft/storage/log/garbage.js";
-import type { GroupChange } from "../../../../src/raft/storage/log/group-change.js";
+import type { GroupLogChange } from "../../../../src/raft/storage/log/group-change.js";
 import { GroupWriter } from "../../../../src/raft/storage/log/group-writer.js";
 import { RECORD_KEYS } from "../../../../src/raft/storage/log/records/keys.js";
 import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/run-codec.js";
@@ -459,7 +459,7 @@ test.each(Object.keys(WAITS))("after a failure, waiting for %s settles", async (
   expect(isSettled).toBe(true);
 });
 
-function indexesOf(change: GroupChange): number[] {
+function indexesOf(change: GroupLogChange): number[] {
   return change.entries.map((entry) => Number(entry.index));
 }
 

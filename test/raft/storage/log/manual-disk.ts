@@ -3,7 +3,7 @@
 import { expect } from "vitest";
 import { newHardState } from "../../../../src/raft/core/messages.js";
 import { Garbage } from "../../../../src/raft/storage/log/garbage.js";
-import type { GroupChange } from "../../../../src/raft/storage/log/group-change.js";
+import type { GroupLogChange } from "../../../../src/raft/storage/log/group-change.js";
 import { GroupWriter } from "../../../../src/raft/storage/log/group-writer.js";
 import { LogWriter } from "../../../../src/raft/storage/log/log-writer.js";
 
@@ -11,7 +11,7 @@ export const WATCHDOG_MS = 5_000;
 
 export class Disk {
   /** The changes of every batch, per group. */
-  readonly commits: GroupChange[] = [];
+  readonly commits: GroupLogChange[] = [];
   /** How many dead entries each batch may delete. */
   readonly garbageLimits: number[] = [];
   /** The size of each reported batch, with group 0's last index at that time. */

@@ -3,7 +3,7 @@
 import * as fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { clusterHeader, IDENTITY_HEADER, identityHeaders } from "../../../../src/raft/transport/headers.js";
-import { CallHeaders } from "../../../../src/raft/transport/peers/peer-connector.js";
+import { PeerHeaders } from "../../../../src/raft/transport/peers/peer-connector.js";
 import { propertyRuns } from "../../../support/property.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
 import { introduce, startTestNode } from "../support/pair.js";
@@ -18,7 +18,7 @@ test("every call carries the current authorization and identity", async () => {
   await fc.assert(
     fc.property(fc.array(shown, { minLength: 1, maxLength: 10 }), fc.boolean(), (steps, hasStores) => {
       let now = steps[0];
-      const { now: headers } = new CallHeaders(
+      const { now: headers } = new PeerHeaders(
         {
           ...identity,
           authorization: () => now?.authorization,

@@ -15,7 +15,7 @@ import {
   encodeSet,
 } from "../../../../src/store/kv/commands/kv-command.js";
 import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
-import { Lessor, type LessorNode } from "../../../../src/store/kv/leases/kv-lessor.js";
+import { KvLessor, type LessorNode } from "../../../../src/store/kv/leases/kv-lessor.js";
 import { LeaseKeys } from "../../../../src/store/kv/metadata/lease-keys.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../../support/property.js";
@@ -75,7 +75,7 @@ class Seat implements LessorNode {
   term = 0n;
   leaderId = undefined;
   leaderAddress = undefined;
-  lessor: Lessor;
+  lessor: KvLessor;
   /** Notifies the lessor of a leadership transfer. */
   announceTransfer = (): void => {};
   /** The round-trip time to a majority. */
@@ -102,14 +102,14 @@ class Seat implements LessorNode {
     return () => {};
   }
 
-  #newLessor(): Lessor {
+  #newLessor(): KvLessor {
     const { leases, clock, store } = this.world;
     const commandFormats = {
       get allowed(): number {
         return store.state.commandFormat;
       },
     };
-    return new Lessor({ node: this, machine: { leases, commandFormats }, clock });
+    return new KvLessor({ node: this, machine: { leases, commandFormats }, clock });
   }
 
   async readIndex(): Promise<bigint> {
@@ -152,7 +152,7 @@ async function outcomeOf(keeping: Promise<number>): Promise<number | string> {
 }
 
 test("a deposed leader cannot list or find leases", async () => {
-  for (const send of [(lessor: Lessor) => lessor.list(), (lessor: Lessor) => lessor.find(1n)]) {
+  for (const send of [(lessor: KvLessor) => lessor.list(), (lessor: KvLessor) => lessor.find(1n)]) {
     const world = new World();
     await expect(send(world.first.lessor)).resolves.toBeTruthy();
     world.elect(1);
@@ -178,7 +178,7 @@ test("a lease cannot be renewed after its expiry fails with an unknown error", a
   expect(await outcomeOf(world.first.lessor.keep(1n))).toBe("leaseNotFound");
 });
 
-test.each<[string, (lessor: Lessor, call: CallOptions) => Promise<unknown>, unknown]>([
+test.each<[string, (lessor: KvLessor, call: CallOptions) => Promise<unknown>, unknown]>([
   ["renewed", (lessor, call) => lessor.keep(2n, call), TTL_MS],
   ["looked up", (lessor, call) => lessor.find(2n, call), { lease: { id: 2n }, remainingMs: TTL_MS }],
   ["listed", (lessor, call) => lessor.list(call), [{ lease: { id: 1n } }, { lease: { id: 2n } }]],

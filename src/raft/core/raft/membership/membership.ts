@@ -1,7 +1,7 @@
 // Changes to the group's members and their roles (paper §6, thesis §4). A change takes effect when it is applied.
 
 import type { ConfChangeV2, ConfState } from "../../../../gen/eraftpb_pb.js";
-import { enterJoint, leaveJoint, type MembershipChange, simple } from "../../confchange/changer.js";
+import { type ChangedConfig, enterJoint, leaveJoint, simple } from "../../confchange/changer.js";
 import { enterJointMode, leavesJoint } from "../../confchange/conf-change.js";
 import type { ProgressTracker } from "../../tracker/progress-tracker.js";
 import { type LogIndex, maxOf, NO_NODE } from "../../types.js";
@@ -28,7 +28,7 @@ export function changeTracker(tracker: ProgressTracker, change: ConfChangeV2, ne
   tracker.applyConf(conf, changes, nextIdx);
 }
 
-function planChange(tracker: ProgressTracker, change: ConfChangeV2): MembershipChange {
+function planChange(tracker: ProgressTracker, change: ConfChangeV2): ChangedConfig {
   if (leavesJoint(change)) return leaveJoint(tracker);
   const mode = enterJointMode(change);
   switch (mode) {

@@ -4,7 +4,7 @@ import type { Logger } from "../../../../util/logger.js";
 import { canReplaceOpenFiles } from "../../lmdb/copy-and-swap.js";
 import { StorageFault } from "../../storage-fault.js";
 import type { LogEnvironment } from "../environment.js";
-import type { GroupChange } from "../group-change.js";
+import type { GroupLogChange } from "../group-change.js";
 import type { KeyChanges } from "../key-changes.js";
 import { LogRewrite, type LogRewriteOptions } from "./log-rewrite.js";
 
@@ -33,7 +33,7 @@ export class FileCompaction {
   readonly #options: FileCompactionOptions;
   #rewrite: LogRewrite | undefined;
   /** The batch in flight. */
-  #batch: readonly GroupChange[] | undefined;
+  #batch: readonly GroupLogChange[] | undefined;
   #running: Promise<boolean> | undefined;
   #stopped = false;
   /** Set once the warning is logged, so that it is not repeated on every attempt. */
@@ -49,7 +49,7 @@ export class FileCompaction {
     return this.#count;
   }
 
-  batchBegins(changes: readonly GroupChange[]): void {
+  batchBegins(changes: readonly GroupLogChange[]): void {
     this.#batch = changes;
     this.#rewrite?.batchBegins(changes);
   }

@@ -9,7 +9,7 @@ import { StorageFault } from "../../storage-fault.js";
 import { NEW_LOG_PREFIX, requireSpaceFor } from "../../storage-files.js";
 import { LogEnvironment } from "../environment.js";
 import type { IndexSpan } from "../garbage.js";
-import type { GroupChange } from "../group-change.js";
+import type { GroupLogChange } from "../group-change.js";
 import type { KeyChanges } from "../key-changes.js";
 import type { LogExtent } from "../records/record-values.js";
 import type { SharedLog } from "../shared-log.js";
@@ -70,7 +70,7 @@ export class LogRewrite {
   }
 
   /** Must be called before every batch is written. */
-  batchBegins(changes: readonly GroupChange[]): void {
+  batchBegins(changes: readonly GroupLogChange[]): void {
     const first = changes.find(({ groupId }) => groupId === 0n)?.replacedFrom;
     this.#batchIsInFlight = true;
     this.#changing = first;

@@ -5,7 +5,7 @@ import type { HardState } from "../../../../gen/eraftpb_pb.js";
 import { type GroupId, type LogIndex, maxOf, minOf } from "../../../core/types.js";
 import { EntryPositions } from "../entry-positions.js";
 import { type GroupEntryKey, sequenceIn } from "../records/group-keys.js";
-import type { GroupState } from "../records/record-values.js";
+import type { GroupRecord } from "../records/record-values.js";
 import { firstIndexOf } from "../records/run.js";
 import { runHardState } from "../records/run-codec.js";
 import type { TermRuns } from "../term-runs.js";
@@ -22,7 +22,7 @@ export class EntryReplay {
   constructor(
     file: string,
     groupId: GroupId,
-    private readonly state: GroupState,
+    private readonly state: GroupRecord,
   ) {
     this.#hardState = state.hardState;
     this.#chain = new EntryChain(file, groupId, state.extent.boundary);

@@ -72,14 +72,14 @@ export function decodeSnapshot(payload: Uint8Array): Snapshot {
 }
 
 /** The contents of a group's state record. */
-export interface GroupState {
+export interface GroupRecord {
   /** Entries from this sequence number on were appended after the record was written. */
   readonly sequence: number;
   readonly extent: LogExtent;
   readonly hardState: HardState;
 }
 
-export function encodeGroupState({ sequence, extent, hardState }: GroupState): Uint8Array {
+export function encodeGroupState({ sequence, extent, hardState }: GroupRecord): Uint8Array {
   const { boundary, last } = extent;
   const { term, vote, commit } = hardState;
   const bytes = Buffer.allocUnsafe(GROUP_STATE_BYTES);
@@ -97,7 +97,7 @@ export function encodeGroupState({ sequence, extent, hardState }: GroupState): U
   return bytes;
 }
 
-export function decodeGroupState(payload: Uint8Array): GroupState {
+export function decodeGroupState(payload: Uint8Array): GroupRecord {
   const bytes = Buffer.from(payload.buffer, payload.byteOffset, payload.byteLength);
   const read = (at: number): bigint => bytes.readBigUInt64BE(at * 8);
   return {

@@ -18,7 +18,7 @@ import type { TableFile } from "./rows.js";
 /** Readers of the history tend to stay in a few places. */
 const CACHED_PAGES = 16;
 
-export class ChangeLog {
+export class RevisionLog {
   readonly table: BufferedTable<ChangePage>;
   /** The page that changes are appended to. It joins the table when it is sealed. */
   #open: { readonly key: string; readonly page: ChangePage } | undefined;
