@@ -3,14 +3,21 @@
 
 import { toBinary } from "@bufbuild/protobuf";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../gen/raftnode/admin_pb.js";
+import { startsWithReceipts } from "../raft/shared/receipts-magic.js";
 import { crc32ByTable } from "../util/crc32.js";
 
 const BACKUP_MAGIC: Uint8Array = new TextEncoder().encode("RAFTBAK1");
+/** Version 0.14.0 refuses such a file. It would pass the receipts to the state machine. */
+const BACKUP_WITH_RECEIPTS_MAGIC: Uint8Array = new TextEncoder().encode("RAFTBAK2");
 export const BACKUP_FOOTER_BYTES = BACKUP_MAGIC.length + 8;
 
 /** Returns the bytes that follow the body. */
-export function encodeBackupTrailer(info: SnapshotInfo): Uint8Array<ArrayBuffer> {
-  return trailerOf(toBinary(SnapshotInfoSchema, info));
+export function encodeBackupTrailer(info: SnapshotInfo, firstChunk?: Uint8Array): Uint8Array<ArrayBuffer> {
+  const hasReceipts = firstChunk !== undefined && startsWithReceipts(firstChunk);
+  return trailerOf(
+    toBinary(SnapshotInfoSchema, info),
+    hasReceipts ? BACKUP_WITH_RECEIPTS_MAGIC : BACKUP_MAGIC,
+  );
 }
 
 const SECTOR_BYTES = 512;
@@ -30,22 +37,23 @@ export function encodeBackupTrailerForEtcd(info: SnapshotInfo): Uint8Array<Array
   const padded = new Uint8Array(description.length + PADDING_HEAD_BYTES + length);
   padded.set(description);
   padded.set([PADDING_TAG, (length % 128) + 128, Math.floor(length / 128)], description.length);
-  return trailerOf(padded);
+  return trailerOf(padded, BACKUP_MAGIC);
 }
 
 /** Reads the last `BACKUP_FOOTER_BYTES` of a file. Returns undefined if they are not the footer of a backup. */
 export function decodeBackupFooter(
   footer: Uint8Array,
 ): { readonly length: number; readonly checksum: number } | undefined {
-  if (!BACKUP_MAGIC.every((byte, at) => footer[at] === byte)) return undefined;
+  const isAtStart = (magic: Uint8Array): boolean => magic.every((byte, at) => footer[at] === byte);
+  if (!isAtStart(BACKUP_MAGIC) && !isAtStart(BACKUP_WITH_RECEIPTS_MAGIC)) return undefined;
   const numbers = new DataView(footer.buffer, footer.byteOffset + BACKUP_MAGIC.length);
   return { length: numbers.getUint32(0), checksum: numbers.getUint32(4) };
 }
 
-function trailerOf(description: Uint8Array): Uint8Array<ArrayBuffer> {
+function trailerOf(description: Uint8Array, magic: Uint8Array): Uint8Array<ArrayBuffer> {
   const trailer = new Uint8Array(description.length + BACKUP_FOOTER_BYTES);
   trailer.set(description);
-  trailer.set(BACKUP_MAGIC, description.length);
+  trailer.set(magic, description.length);
   const numbers = new DataView(trailer.buffer, description.length + BACKUP_MAGIC.length);
   numbers.setUint32(0, description.length);
   numbers.setUint32(4, crc32ByTable(description));

@@ -4,11 +4,12 @@
 // expired receipts are one range. A hash follows, so a single receipt would cost a page of the file. Each replica therefore writes
 // one only when the ledger drops its outcome, and then also writes those of the ledger's other keys that belong beside it.
 
-import { CALL_KEY_RETENTION_MS, isKeyOfOneCall } from "../../protocol/retry-safety.js";
+import { isKeyOfOneCall } from "../../protocol/retry-safety.js";
+import { CALL_KEY_RETENTION_MS, KEY_RETENTION_MS } from "../../raft/runtime/receipts/key-rules.js";
 import type { Bounds } from "../../util/rows.js";
 import { hasFeature } from "../formats.js";
 import { hashOfKey } from "../ledger/fingerprint.js";
-import { KEY_RETENTION_MS, type KeyedOutcome } from "../ledger/idempotency-keys.js";
+import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { Ledger } from "../ledger/ledger.js";
 import { type RecordChange, RecordKind, type StateRecord } from "../records.js";
 import type { CountedSource } from "../state/buffered-records.js";

@@ -3,8 +3,9 @@
 // A million separate objects would take three times the memory. So the hashes are spread over buckets, each of which is one string
 // and one record.
 
+import { KEY_RETENTION_MS } from "../../raft/runtime/receipts/key-rules.js";
 import { hashOfKey, KEY_HASH_LENGTH } from "./fingerprint.js";
-import { KEY_RETENTION_MS, type KeyedOutcome } from "./idempotency-keys.js";
+import type { KeyedOutcome } from "./idempotency-keys.js";
 
 /** Changing it changes which commands are applied, so it would need a new format. */
 const MAX_KEYS = 1_000_000;

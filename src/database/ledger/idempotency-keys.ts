@@ -2,13 +2,15 @@
 // and age is measured with the commands' own timestamps.
 
 import type { LogIndex } from "../../raft/core/types.js";
+import {
+  KEY_RETENTION_MS,
+  MAX_KEPT_RESULT_BYTES,
+  MAX_KEPT_RESULTS,
+} from "../../raft/runtime/receipts/key-rules.js";
 import { sortInSlices } from "../../util/sliced-sort.js";
 import { mapInSlices, type Work } from "../../util/work.js";
 import { hashOfKey } from "./fingerprint.js";
 
-const MAX_KEYS = 100_000;
-const MAX_BYTES = 32 * 1024 * 1024;
-export const KEY_RETENTION_MS = 24 * 60 * 60 * 1000;
 /** An estimate of the memory that an entry occupies in addition to its key and outcome. */
 const BYTES_PER_KEY = 200;
 /** Keys are neighbours if their hashes begin with the same characters, which makes 4,096 groups of about 25. */
@@ -84,7 +86,7 @@ export class IdempotencyKeys {
   /** Forgets the oldest entries while they are too old or exceed a limit. */
   expire(nowMs: number): void {
     for (let oldest = this.#queue[this.#head]; oldest !== undefined; oldest = this.#queue[this.#head]) {
-      const isOverLimit = this.#byKey.size > MAX_KEYS || this.#bytes > MAX_BYTES;
+      const isOverLimit = this.#byKey.size > MAX_KEPT_RESULTS || this.#bytes > MAX_KEPT_RESULT_BYTES;
       const isExpired = nowMs - oldest.timeMs > KEY_RETENTION_MS;
       if (!isOverLimit && !isExpired) break;
       const neighbours = neighboursOf(oldest, this.#neighbours);

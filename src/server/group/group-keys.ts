@@ -1,7 +1,9 @@
 // What a group needs from its process to accept idempotency keys: a place for their receipts, and calls to the other members.
 
+import { Code, ConnectError } from "@connectrpc/connect";
 import { PlacementCenterService } from "../../gen/service_pb.js";
-import type { LogIndex } from "../../raft/core/types.js";
+import type { LogIndex, NodeId } from "../../raft/core/types.js";
+import type { WithInternals } from "../../raft/runtime/node-internals.js";
 import type { KnownResult, ReceiptStore } from "../../raft/runtime/ports/receipts.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { KeyedWrites } from "../../raft/runtime/receipts/keyed-writes.js";
@@ -25,7 +27,8 @@ export class GroupKeys implements KeyedWrites {
     private readonly host: Pick<HostProcess, "clock" | "logUpgrade">,
     store: ReceiptStore,
     private readonly dialer: PeerDialer,
-    private readonly node: () => Pick<RaftNode, "id" | "clusterId" | "membership">,
+    private readonly node: () => Pick<RaftNode, "id" | "clusterId" | "membership"> &
+      WithInternals<"isActive">,
   ) {
     this.receipts = new Receipts(store, host.clock);
   }
@@ -43,11 +46,11 @@ export class GroupKeys implements KeyedWrites {
   queryResult(index: LogIndex): readonly Promise<KnownResult>[] {
     const { id, membership } = this.node();
     const others = [...membership.addresses].filter(([member]) => member !== id);
-    return others.map(([, address]) => this.#resultOf(address, index));
+    return others.map(([member, address]) => this.#resultOf(member, address, index));
   }
 
-  async #resultOf(address: string, index: LogIndex): Promise<KnownResult> {
-    const { id, clusterId } = this.node();
+  async #resultOf(member: NodeId, address: string, index: LogIndex): Promise<KnownResult> {
+    const { id, clusterId, internals } = this.node();
     const headers = { [CLUSTER_HEADER]: clusterHeader(clusterId), [FROM_HEADER]: id.toString() };
     try {
       const { result, isBehind } = await callUnary(
@@ -56,9 +59,11 @@ export class GroupKeys implements KeyedWrites {
         { index },
         { headers, timeoutMs: RESPONSE_TIMEOUT_MS },
       );
-      return result ?? (isBehind ? "notApplied" : "none");
-    } catch {
-      return "none";
+      return result ?? (isBehind ? "pending" : "none");
+    } catch (error) {
+      // A member that is only slow is asked again, but one that is down must not hold the answer back for good.
+      const isSlow = ConnectError.from(error).code === Code.DeadlineExceeded && internals.isActive(member);
+      return isSlow ? "pending" : "none";
     }
   }
 }

@@ -13,6 +13,7 @@ import { EntryType } from "../../gen/eraftpb_pb.js";
 import type { GroupId, LogIndex } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import type { Command } from "../../raft/runtime/ports/state-machine.js";
+import { machineChunks } from "../../raft/runtime/receipts/receipt-section.js";
 import { statePosition } from "../../raft/runtime/snapshots/state-position.js";
 import { COMPLETE } from "../../raft/storage/snapshots/snapshot-file.js";
 import { LogInspector } from "../../raft/storage/tools/inspect-log.js";
@@ -98,7 +99,7 @@ function fromSnapshot(path: string): StoredReplica["open"] {
     const replica = await openMachine(machine, options);
     try {
       const file = await BackupFile.open(path);
-      await replica.restore(file.info.index, file.body()).finally(() => file.close());
+      await replica.restore(file.info.index, machineChunks(file.body())).finally(() => file.close());
       return replica;
     } catch (error) {
       await replica.close();

@@ -5,12 +5,21 @@ import { createServer, type Http2Server, type Http2Session } from "node:http2";
 import { create } from "@bufbuild/protobuf";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { RaftClientService } from "../../../src/gen/raftnode/client_pb.js";
 import { MetricsResponseSchema, RaftMetricsService } from "../../../src/gen/raftnode/metrics_pb.js";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { commandOptions } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
 import type { Routes } from "../../../src/rpc/calls/routing.js";
-import { addressesFor, quickOptions, startHost, startWords, type TestAddress } from "../../support/nodes.js";
+import {
+  addressesFor,
+  quickOptions,
+  startHost,
+  startWords,
+  type TestAddress,
+  TICK_MS,
+} from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 
@@ -105,3 +114,40 @@ test("a node that waits to be added keeps the format of the last release", async
   await node.close();
   expect(await versionIn(dataDir)).toBe(1n);
 });
+
+test.each<{ obstacle: string; routes: (id: bigint) => Routes }>([
+  {
+    obstacle: "runs an older version",
+    routes: (id) => (router) => void router.rpc(RaftMetricsService.method.metrics, () => ({ id })),
+  },
+  {
+    obstacle: "is another implementation",
+    routes: () => (router) => void router.rpc(PlacementCenterService.method.sendRaftMessage, () => ({})),
+  },
+  { obstacle: "does not respond", routes: () => () => {} },
+])(
+  "while a member $obstacle, write refuses a key, and ignores that of a call that is never retried",
+  async ({ obstacle, routes }) => {
+    const members = await addressesFor(3);
+    await serveAt(members[2], routes(members[2].id));
+    const options = {
+      group: () => ({ stateMachine: () => new TextStateMachine(), tickIntervalMs: TICK_MS }),
+      logger: SILENT,
+    };
+    const hosts = await Promise.all(members.slice(0, 2).map((at) => startHost(at, options)));
+    const [group = expect.fail()] = await Promise.all(
+      hosts.map((host) => host.createGroup({ id: 7n, members })),
+    );
+    const call = {
+      method: RaftClientService.method.write,
+      requestHeader: new Headers({ "idempotency-key": "order-1" }),
+      signal: new AbortController().signal,
+      timeoutMs: () => PATIENT.timeout,
+    };
+    await group.write("a", commandOptions(call));
+    await expect
+      .poll(() => group.write("b", { idempotencyKey: "order-2", deadlineMs: 300 }).catch(String), PATIENT)
+      .toContain(`node 3 ${obstacle}`);
+    expect(await group.read(({ text }) => text)).toBe("a");
+  },
+);

@@ -9,6 +9,7 @@ import {
   encodeBackupTrailer,
 } from "../../../protocol/backup-format.js";
 import { fromRecord } from "../../../raft/runtime/membership/membership.js";
+import { RECEIPTS_MAGIC } from "../../../raft/shared/receipts-magic.js";
 import {
   descriptorOf,
   MAX_DESCRIPTION_BYTES,
@@ -133,17 +134,19 @@ async function readNodeSnapshot(path: string, handle: FileHandle): Promise<Snaps
 /** Writes a body in chunks, and then the trailer. The file is durable when `finish` resolves. */
 export class BackupWriter {
   #bytes = 0;
+  #firstPiece: Uint8Array | undefined;
 
   constructor(private readonly handle: FileHandle) {}
 
   async write(piece: Uint8Array): Promise<number> {
+    if (this.#bytes === 0) this.#firstPiece = Uint8Array.from(piece.subarray(0, RECEIPTS_MAGIC.length));
     await writeFully(this.handle, piece, this.#bytes);
     this.#bytes += piece.length;
     return this.#bytes;
   }
 
   async finish(info: SnapshotInfo): Promise<void> {
-    await writeFully(this.handle, encodeBackupTrailer(info), this.#bytes);
+    await writeFully(this.handle, encodeBackupTrailer(info, this.#firstPiece), this.#bytes);
     await flushHandle(this.handle);
   }
 }

@@ -17,5 +17,5 @@ export interface ReceiptStore {
   flush(): Promise<void>;
 }
 
-/** What a member knows of a command's result: the result, that it has none, or that it has not applied the command yet. */
-export type KnownResult = Uint8Array | "none" | "notApplied";
+/** What a member knows of a command's result: the result, that it has none, or that it cannot say yet. */
+export type KnownResult = Uint8Array | "none" | "pending";

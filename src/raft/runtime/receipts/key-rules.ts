@@ -1,4 +1,5 @@
-// The rules for idempotency keys, which are the same for a database and for a state machine on bytes.
+// The rules for idempotency keys, which are the same for a database and for a user's state machine. A database applies
+// its log by them, so a change needs a new machine format.
 
 import { invalid, RaftNodeError } from "../errors.js";
 

@@ -9,6 +9,6 @@ export interface KeyedWrites {
   readonly receipts: Receipts;
   /** Resolves with the reason why some member might keep no receipts, if there is one. It never rejects. */
   findObstacle(): Promise<string | undefined>;
-  /** Asks each other member for the result of the command at this index. A member that does not respond has `none`. */
+  /** Asks each other member for the result of the command at this index. A member that is down has `none`. */
   queryResult(index: LogIndex): readonly Promise<KnownResult>[];
 }

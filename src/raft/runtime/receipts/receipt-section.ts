@@ -59,7 +59,7 @@ export class BodyReader implements AsyncDisposable {
     await this.#fill();
     if (this.#unread.length >= MAGIC.length && !startsWithReceipts(this.#unread)) return false;
     const start = await this.#take(MAGIC.length);
-    if (MAGIC.equals(start)) return true;
+    if (startsWithReceipts(start)) return true;
     this.#unread = new Uint8Array([...start, ...this.#unread]);
     return false;
   }

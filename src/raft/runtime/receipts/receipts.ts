@@ -26,8 +26,8 @@ const MIN_PAGE_MS = 25;
 /** A receipt waits this long for a write of its group, and as long again for one of any group, before it gets its own. */
 const WRITE_DELAY_MS = 250;
 const MAX_UNFLUSHED_BYTES = 4 * 1024 * 1024;
-const EXPIRED_PAGES_PER_STEP = 64;
-const MIN_EXPIRY_DELAY_MS = 100;
+const EXPIRED_PAGES_PER_STEP = 512;
+const MIN_EXPIRY_DELAY_MS = 1_000;
 
 export class Receipts {
   /** Fails the node. Undefined while it does not run, when no timer may be pending. */
@@ -37,6 +37,8 @@ export class Receipts {
   /** The time of `clock` at which the receipts' own clock was 0. */
   #epochMs: number;
   #sealedMs = Number.NEGATIVE_INFINITY;
+  /** Whether the group has written its log since the timer for writes last fired. */
+  #hasAppended = false;
   #isImporting = false;
   #unflushedBytes = 0;
   #cancelWrite: Cancel | undefined;
@@ -90,7 +92,7 @@ export class Receipts {
   }
 
   resultAt(index: LogIndex): KnownResult {
-    if (this.#isImporting || index > this.#through) return "notApplied";
+    if (this.#isImporting || index > this.#through) return "pending";
     const result = this.#tables?.results.get(Number(index));
     return result === undefined ? "none" : Buffer.from(result);
   }
@@ -98,7 +100,9 @@ export class Receipts {
   /** Must be called before entries are written to the log. The head tells a start that it must search the log for keys. */
   appending(entries: readonly Entry[]): void {
     if (this.#tables === undefined && entries.some(isKeyed)) this.#createTables();
-    if (this.#cancelWrite !== undefined && this.#nowMs - this.#sealedMs >= MIN_PAGE_MS) this.seal();
+    if (this.#cancelWrite === undefined || entries.length === 0) return;
+    this.#hasAppended = true;
+    if (this.#nowMs - this.#sealedMs >= MIN_PAGE_MS) this.seal();
   }
 
   /** Must be called for each keyed entry, in order. A replay repeats some. @param result undefined if it is not known */
@@ -207,7 +211,8 @@ export class Receipts {
   }
 
   readonly #writeBehind = (): void => {
-    const isLogIdle = this.#tables?.hasUnwrittenPages === true;
+    const isLogIdle = !this.#hasAppended && this.#tables?.hasUnwrittenPages === true;
+    this.#hasAppended = false;
     this.seal();
     if (isLogIdle) this.#flushInBackground();
     const isDone = isLogIdle || this.#tables?.hasUnwrittenPages !== true;
@@ -227,8 +232,11 @@ export class Receipts {
     if (this.#isImporting) return;
     // The head must not claim receipts that are still in an open page.
     this.#tables?.seal(this.#nowMs);
+    const before = this.count;
     this.#tables?.expire(this.#nowMs, EXPIRED_PAGES_PER_STEP);
     this.#putHead();
+    // A log that is full of receipts gets no other write.
+    if (this.count < before && this.#cancelWrite === undefined) this.#flushInBackground();
     this.#scheduleExpiry();
   };
 

@@ -137,10 +137,10 @@ export class KeyedProposals<P extends KeyedProposal> {
     // A crash takes the last results of a node, which may lead again afterwards.
     const result = typeof own === "string" ? await bestOf(this.parts.queryResult(index)) : own;
     if (result === "none") throw outcomeDisplaced();
-    if (result !== "notApplied") return { index, result };
+    if (result !== "pending") return { index, result };
     throw new RaftNodeError(
       "proposalDropped",
-      "a command with this idempotencyKey has already run, and the members that may have its result are catching up",
+      "a command with this idempotencyKey has already run, and the members that may have its result are slow or catching up",
     );
   }
 
@@ -159,7 +159,7 @@ export class KeyedProposals<P extends KeyedProposal> {
 function bestOf(answers: readonly Promise<KnownResult>[]): Promise<KnownResult> {
   return new Promise((resolve) => {
     for (const answer of answers) void answer.then((known) => typeof known !== "string" && resolve(known));
-    void Promise.all(answers).then((all) => resolve(all.includes("notApplied") ? "notApplied" : "none"));
+    void Promise.all(answers).then((all) => resolve(all.includes("pending") ? "pending" : "none"));
   });
 }
 

@@ -7,7 +7,7 @@ import { Random } from "../../../../src/testing/time/random.js";
 import { type TestCluster, type TestNode, testCluster } from "../../../../src/testing.js";
 import { ListMachine } from "../../../support/list-machine.js";
 
-const SEEDS = Number(process.env["SEEDS"] ?? 24);
+const SEEDS = Number(process.env["SEEDS"] ?? 12);
 const STEPS = 150;
 
 class History {

@@ -5,6 +5,7 @@ import { describe, expect, it, onTestFinished } from "vitest";
 import type { Message } from "../../../../src/gen/eraftpb_pb.js";
 import { PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
+import { RECEIPTS_MAGIC } from "../../../../src/raft/shared/receipts-magic.js";
 import { type TransportLimits, transportLimits } from "../../../../src/raft/transport/limits.js";
 import { FailureLog } from "../../../../src/raft/transport/peers/failure-log.js";
 import {
@@ -82,7 +83,9 @@ async function open(install: Install, changes: Partial<TransportLimits> = {}) {
       sizeBytes: name === "short" ? BYTES + 1 : BYTES,
       read: async (offset, maxBytes, memory) => {
         files.readInto.add(memory);
-        return new Uint8Array(Math.min(maxBytes, PIECE_BYTES, BYTES - offset)).fill(7);
+        const piece = new Uint8Array(Math.min(maxBytes, PIECE_BYTES, BYTES - offset)).fill(7);
+        if (name === "keyed" && offset === 0) piece.set(RECEIPTS_MAGIC);
+        return piece;
       },
       close: () => files.close().finally(() => (files.open -= 1)),
     };
@@ -149,6 +152,17 @@ describe("an outgoing snapshot", () => {
     { scenario: "has lost its file", message: snapshotTo(2n, BYTES, "gone"), failure: "reset" },
     { scenario: "describes no file", message: noDescriptor, failure: "reset" },
     { scenario: "exceeds the size limit", message: snapshotTo(2n, BYTES + 1), failure: "reset" },
+    {
+      scenario: "has receipts that its peer cannot read",
+      message: snapshotTo(2n, BYTES, "keyed"),
+      failure: "rejected",
+    },
+    {
+      scenario: "would be sent inline, but has receipts",
+      install: failing(Code.Unimplemented),
+      message: snapshotTo(2n, BYTES, "keyed"),
+      failure: "rejected",
+    },
     {
       scenario: "would be sent inline, but its file is too short",
       install: failing(Code.Unimplemented),

@@ -1,0 +1,130 @@
+// What a caller sees of writes with an idempotency key, in a test cluster. keyed-writes-model.costly.test.ts adds random faults.
+
+import { expect, test } from "vitest";
+import { RuntimeLimitExceeded } from "../../../../src/protocol/apply-errors.js";
+import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
+import { SILENT } from "../../../../src/raft/runtime/options.js";
+import type { Command } from "../../../../src/raft/runtime/ports/state-machine.js";
+import { testCluster } from "../../../../src/testing.js";
+import { ListMachine } from "../../../support/list-machine.js";
+
+const KEY = { idempotencyKey: "order-1" };
+
+function start<M extends ListMachine>(Machine: new (storage: Map<string, Uint8Array>) => M, size = 3) {
+  return testCluster({ size, machine: ({ storage }) => new Machine(storage), logger: SILENT });
+}
+
+test("a key with other bytes is refused with an error that names fingerprint, which lets them pass", async () => {
+  await using cluster = await start(ListMachine);
+  await cluster.node(1).write("a", KEY);
+  await expect(cluster.node(2).write("b", KEY)).rejects.toMatchObject({
+    code: "invalidArgument",
+    outcome: "unknown",
+    mayBeApplied: false,
+    message: expect.stringContaining("fingerprint"),
+  });
+  const options = { idempotencyKey: "order-2", fingerprint: "request" };
+  const first = await cluster.node(1).write("at noon", options);
+  expect(await cluster.node(3).write("at one", options)).toEqual(first);
+  expect(await cluster.node(1).read(({ list }) => list)).toEqual(["a", "at noon"]);
+});
+
+test.each([{ idempotencyKey: "" }, { idempotencyKey: "k".repeat(256) }, { ...KEY, fingerprint: 17 }])(
+  "a write with the options %j is refused",
+  async (options) => {
+    await using cluster = await start(ListMachine, 1);
+    await expect(cluster.node(1).write("a", Object(options))).rejects.toMatchObject({
+      code: "invalidArgument",
+      outcome: "notApplied",
+    });
+  },
+);
+
+test("a bare node refuses a key", async () => {
+  await using cluster = await start(ListMachine, 1);
+  const proposal = cluster.node(1).raft.propose(Buffer.from("a"), Object(KEY));
+  await expect(cluster.run(proposal)).rejects.toThrow("takes no idempotencyKey");
+});
+
+test("write repeats a command whose leader has crashed before it responded", async () => {
+  await using cluster = await start(ListMachine);
+  const leader = await cluster.leader();
+  const caller = cluster.nodes.find((node) => node !== leader) ?? expect.fail();
+  const apply = leader.machine.apply.bind(leader.machine);
+  leader.machine.apply = (commands, index) => {
+    const results = apply(commands, index);
+    cluster.crash(leader.id);
+    return results;
+  };
+  const first = await caller.write("a", KEY);
+  expect(await caller.read(({ list }) => list)).toEqual(["a"]);
+
+  // Its state has the command, but the crash has taken the result.
+  await cluster.restart(leader.id);
+  await cluster.tick(10);
+  await cluster.run((await cluster.leader()).raft.transferLeadership(leader.id));
+  expect(await caller.write("a", KEY)).toEqual(first);
+});
+
+test("a retry whose result a crash has taken from the only node is refused, and not applied", async () => {
+  await using cluster = await start(ListMachine, 1);
+  const early = await cluster.node(1).write("a", { idempotencyKey: "early" });
+  await cluster.tick(6);
+  await cluster.node(1).write("b", KEY);
+  cluster.crash(1);
+  const node = await cluster.restart(1);
+  expect(await node.write("a", { idempotencyKey: "early" })).toEqual(early);
+  await expect(node.write("b", KEY)).rejects.toMatchObject({ code: "invalidArgument", outcome: "unknown" });
+  expect(node.machine.list).toEqual(["a", "b"]);
+});
+
+class Refusing extends ListMachine {
+  refuses: "checkProposal" | "evaluate" | undefined;
+  readonly usesEvaluateHook = true;
+
+  checkProposal(): void {
+    if (this.refuses === "checkProposal") throw new Error("not now");
+  }
+
+  evaluate(command: Uint8Array): Uint8Array {
+    if (this.refuses === "evaluate") throw new RaftNodeError("invalidArgument", "not now");
+    return command;
+  }
+}
+
+test.each(["checkProposal", "evaluate"] as const)(
+  "a refusal by %s frees a new key, and spares a known one",
+  async (hook) => {
+    await using cluster = await start(Refusing, 1);
+    const { write, machine } = cluster.node(1);
+    machine.refuses = hook;
+    await expect(write("a", KEY)).rejects.toThrow("not now");
+    machine.refuses = undefined;
+    const first = await write("a", KEY);
+    machine.refuses = hook;
+    expect(await write("a", KEY)).toEqual(first);
+  },
+);
+
+class Poisoned extends ListMachine {
+  override apply(commands: readonly Command[], appliedIndex: bigint): Uint8Array[] {
+    const [first] = commands;
+    if (first !== undefined)
+      throw new RuntimeLimitExceeded(first.index, "poison", new RangeError("stack"), false);
+    return super.apply(commands, appliedIndex);
+  }
+}
+
+test("the retry of a skipped command is not appended again, also after a crash", async () => {
+  await using cluster = await start(Poisoned, 1);
+  await cluster
+    .node(1)
+    .write("poison", KEY)
+    .catch(() => {});
+  cluster.crash(1);
+  const node = await cluster.restart(1);
+  await expect(node.write("poison", KEY)).rejects.toMatchObject({
+    outcome: "notApplied",
+    message: expect.stringContaining("was skipped"),
+  });
+});
