@@ -1,8 +1,7 @@
 // Selects the kind of a group by its options.
 
 import type { MachineGroupOptions } from "../database/server/machine-group.js";
-import { typedKind } from "../database/server/typed-kind.js";
-import { typedTraits } from "../database/server/typed-traits.js";
+import { typedKind, typedTraits } from "../database/server/typed-kind.js";
 import { TypedStateMachine } from "../database/typed-state-machine.js";
 import type { StateMachine } from "../raft/runtime/ports/state-machine.js";
 import type { GroupOptions } from "../server/group/group-options.js";

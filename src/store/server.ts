@@ -16,10 +16,9 @@ import {
   checkPlacementConfig,
   type PlacementConfig,
 } from "./config.js";
-import { EtcdCallMetrics } from "./etcd/etcd-call-metrics.js";
 import { etcdRefusal } from "./etcd/etcd-errors.js";
 import { ETCD_GATEWAY } from "./etcd/etcd-gateway.js";
-import { writeEtcdMetrics } from "./etcd/etcd-metrics.js";
+import { EtcdCallMetrics, writeEtcdMetrics } from "./etcd/etcd-metrics.js";
 import { ETCD_SERVICES, etcdRoutes } from "./etcd/etcd-routes.js";
 import { filterWatchRequest } from "./etcd/etcd-watch.js";
 import { startAutoCompaction } from "./kv/history/kv-auto-compaction.js";

@@ -8,14 +8,21 @@ import type {
   CommandFormats,
   FormatProposer,
 } from "../../raft/runtime/ports/state-machine.js";
+import { delay } from "../../util/delay.js";
 import { CommandEngine } from "../command-machines/command-engine.js";
 import { VersionedState } from "../command-machines/versioned-state.js";
 import { Database } from "../engine/database.js";
-import { DatabaseBinding } from "../engine/database-binding.js";
+import { DatabaseBinding, wholeNodeOf } from "../engine/database-binding.js";
 import { DatabaseEngine } from "../engine/database-engine.js";
 import { openDatabaseTables } from "../engine/database-table.js";
 import { DatabaseSubmitter } from "../engine/requests/database-submitter.js";
-import { encodeBeginning, isForDatabase, makesDatabase, requestIn } from "../engine/requests/proposals.js";
+import {
+  encodeBeginning,
+  isForDatabase,
+  makesDatabase,
+  notYetDatabase,
+  requestIn,
+} from "../engine/requests/proposals.js";
 import { SlowHandlers } from "../engine/slow-handlers.js";
 import type { Engine, EngineContext, EngineStatus } from "../engine-port.js";
 import { decodeEntry, type MachineEntry, Outcome } from "../ledger/entry-format.js";
@@ -26,9 +33,10 @@ import { inBatches } from "../records.js";
 import type { NodeLink } from "../sending/command-request.js";
 import type { StateBackend } from "../state/backend.js";
 import { openTables } from "../tables/table.js";
-import { MoveInGate } from "./gate.js";
 import { MoveInSubmitter } from "./move-in-submitter.js";
-import { discardPreviousLog } from "./previous-log.js";
+
+const MOVE_IN = encodeBeginning();
+const RETRY_MS = 200;
 
 export class MoveIn implements Engine {
   readonly status: EngineStatus;
@@ -163,5 +171,65 @@ export class MoveIn implements Engine {
     if (!ledger.isBlank) throw otherStorage(ledger.version, "tables");
     const records = ledger.recordsAfterMigration(machine.since, { index, hasMovedIn: false });
     return state.replace(machine, index, inBatches(records, clock)).then(() => outcome);
+  }
+}
+
+/**
+ * Decides on the leader whether the entry that makes the state a database may be appended.
+ *
+ * A state that `previous` has written moves in only when the leader has found that every member runs the database. A new group can begin
+ * as a database at the request of any member, because a member whose release has deleted `previous` could apply nothing else.
+ */
+class MoveInGate {
+  /** The last entry that this leader has appended for `previous`. */
+  #last: AppendPosition | undefined;
+  #isOpen = false;
+
+  constructor(private readonly engine: Pick<Engine, "backend">) {}
+
+  /** Proposes the leader's own entry. Until that has ended, an equal one from another member is as good. */
+  async moveIn(leader: FormatProposer): Promise<void> {
+    this.#isOpen = true;
+    try {
+      await leader.propose(MOVE_IN);
+    } finally {
+      this.#isOpen = false;
+    }
+  }
+
+  /** Call it for each entry that is appended while `previous` applies. @throws RaftNodeError */
+  admit(data: Uint8Array, position: AppendPosition): void {
+    const entry = decodeEntry(data);
+    if (entry === undefined) return;
+    const isOwn = this.#isOpen && Buffer.compare(data, MOVE_IN) === 0;
+    if (!makesDatabase(entry)) this.#last = position;
+    else if (!isOwn && !this.#isBlankAt(position)) throw notYetDatabase();
+  }
+
+  #isBlankAt({ term }: AppendPosition): boolean {
+    const { ledger, appliedIndex } = this.engine.backend;
+    return ledger.isBlank && (this.#last?.term !== term || this.#last.index <= appliedIndex);
+  }
+}
+
+/**
+ * Compacts the log up to the entry that has made the state a database. Only `previous` can apply the entries before it, so a release
+ * without `previous` could not start from them, and a new member with such a release must be sent a snapshot instead. Resolves when the
+ * log begins after `upTo`, or the node has stopped. It never rejects.
+ */
+async function discardPreviousLog(engine: Engine, link: NodeLink, upTo: LogIndex): Promise<void> {
+  const { port, stopped } = link;
+  const node = wholeNodeOf(port);
+  const compact = async (): Promise<boolean> => (await node.compact({ upTo })).firstIndex > upTo;
+  while (!stopped.aborted && node.status().firstIndex <= upTo) {
+    // A snapshot copies every row, so tables on disk get the time to be flushed.
+    const mayNeedSnapshot = engine.backend.inMemory || engine.backend.durableIndex >= upTo;
+    try {
+      if (await compact()) return;
+      if (mayNeedSnapshot && (await node.takeSnapshot().then(compact))) return;
+    } catch (error) {
+      port.logger.debug({ error }, "the entries of the previous machine are not compacted yet");
+    }
+    await delay(port.clock, RETRY_MS, stopped);
   }
 }

@@ -4,13 +4,15 @@ import type { LocalClient } from "../../raft/routing/local-client.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import { DEFAULT_LIMITS } from "../../raft/runtime/options.js";
 import type { RaftGroup } from "../../server/embedded-node.js";
-import type { GroupApi, GroupKind } from "../../server/group/kinds/group-kind.js";
+import type { GroupApi, GroupKind, MachineTraits } from "../../server/group/kinds/group-kind.js";
 import type { HostProcess } from "../../server/process/host-process.js";
 import type { Logger } from "../../util/logger.js";
 import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
 import { requiringIndexes } from "../engine/indexes/unfinished-index.js";
 import { TableReader } from "../engine/operator/table-reader.js";
+import { readState } from "../inspection/read-state.js";
+import { SKIPPED_OUTCOME } from "../ledger/entry-format.js";
 import { Machine } from "../machine.js";
 import { openMachine } from "../open-machine.js";
 import { CONVERSIONS, IMPLICIT_METHODS, isReservedName } from "../protocol/typed/reserved-names.js";
@@ -21,9 +23,9 @@ import type { TypedStateMachine } from "../typed-state-machine.js";
 import { databaseRoutes } from "./exposed/database-service.js";
 import { checkExposure, type Exposure, refuseStrayHook } from "./exposed/exposure.js";
 import type { MachineGroup, MachineGroupOptions } from "./machine-group.js";
+import { MachineMonitor, versionsOf } from "./monitoring/machine-monitor.js";
 import { replicaServices } from "./replica-services.js";
 import { tableRoutes } from "./table-service.js";
-import { typedTraits } from "./typed-traits.js";
 
 /** @throws RaftNodeError `invalidArgument` */
 export function typedKind(
@@ -120,4 +122,26 @@ function warnOfCollidingNames(machine: Machine, exposure: Exposure | undefined, 
 
 function namesOf({ commands, queries }: Machine | Exposure): string[] {
   return [...new Set([...commands.keys(), ...queries.keys()])];
+}
+
+/** What a node needs to know about the state of a typed machine, and how it reports on it. */
+export function typedTraits(stateMachine: TypedStateMachine): MachineTraits {
+  return {
+    runsHandlers: () => true,
+    replaysFromSnapshot: () => stateMachine.inMemory,
+    hadUndeclaredNames: () => stateMachine.inMemory && stateMachine.hadUndeclaredNames,
+    resultOfSkipped: () => Buffer.from(SKIPPED_OUTCOME),
+    takesKeys: false,
+    typedFormat: () => stateMachine.ledger.format,
+    leaderTasks: stateMachine.leaderTasks,
+    readState: (request, signal) => readState(stateMachine, request, signal),
+    reports: {
+      addState: (monitors) => monitors.of(MachineMonitor).add(stateMachine),
+      addNode: (monitors, id, node) => monitors.of(MachineMonitor).databases.add(id, node, stateMachine),
+      versions: (monitors, id) => ({
+        ...versionsOf(stateMachine),
+        database: monitors.of(MachineMonitor).databases.statusOf(id),
+      }),
+    },
+  };
 }

@@ -2,12 +2,13 @@
 
 import { TypedStateMachine } from "../../database/typed-state-machine.js";
 import type { NodeId } from "../../raft/core/types.js";
+import { LeaderError } from "../../raft/routing/errors.js";
 import { LeaderRouter } from "../../raft/routing/leader-router.js";
-import { LocalClient } from "../../raft/routing/local-client.js";
+import { LocalClient, type LocalClientOptions } from "../../raft/routing/local-client.js";
 import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type RaftNodeOptions, SILENT } from "../../raft/runtime/options.js";
-import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
+import type { StateContents, StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { KeyedWrites } from "../../raft/runtime/receipts/keyed-writes.js";
 import { Receipts } from "../../raft/runtime/receipts/receipts.js";
@@ -21,11 +22,11 @@ import { drainMicrotasks } from "../time/microtasks.js";
 import { ProcessClock } from "../time/process-clock.js";
 import type { Random } from "../time/random.js";
 import { Process } from "../time/scheduler.js";
-import { heldMachine } from "./held-machine.js";
+import type { VirtualTime } from "../time/virtual-time.js";
+import { intercept } from "./intercept.js";
 import { MachineFolder } from "./machine-folder.js";
-import { memoryForwarder } from "./memory-forwarding.js";
 import { runUpgradeGate } from "./upgrade-gate.js";
-import type { World } from "./world.js";
+import { addressOf, type World } from "./world.js";
 
 /** The options of `RaftNode` that a test can set. */
 export type TestNodeOptions = Pick<
@@ -191,4 +192,66 @@ function whileAlive(process: Process, logger: Logger): Logger {
       if (process.alive) logger[level](fields, message);
     };
   return { debug: log("debug"), info: log("info"), warn: log("warn"), error: log("error") };
+}
+
+/**
+ * Stops simulated time while a state machine works, because it may use real files, timers or worker threads. Its `close` waits for the
+ * calls in flight, and closes the machine only once.
+ */
+function heldMachine(machine: StateMachine, time: VirtualTime): StateMachine {
+  const inFlight = new Set<Promise<unknown>>();
+  let closed: Promise<void> | undefined;
+  const hold = <T>(method: string, result: T): T => {
+    if (!(result instanceof Promise)) return result;
+    const end = (): boolean => inFlight.delete(result);
+    inFlight.add(result);
+    result.then(end, end);
+    time.hold(`the state machine's ${method}`, result);
+    return result;
+  };
+  const heldContents = async (): Promise<StateContents | undefined> => {
+    const contents = await machine.contents?.();
+    hold("contents", contents?.records);
+    return contents;
+  };
+  return intercept(machine, {
+    apply: (...args) => hold("apply", machine.apply(...args)),
+    snapshot: async () => {
+      const snapshot = await hold("snapshot", machine.snapshot());
+      return intercept(snapshot, { write: (sink) => hold("snapshot", snapshot.write(sink)) });
+    },
+    ...(machine.contents && { contents: () => hold("contents", heldContents()) }),
+    restore: (appliedIndex, body) => hold("restore", machine.restore(appliedIndex, body)),
+    close: () => {
+      closed ??= hold(
+        "close",
+        Promise.allSettled(inFlight).then(() => machine.close()),
+      );
+      return closed;
+    },
+  });
+}
+
+/** Carries a command from one node of a test cluster to another, in place of the RPC that does this in production. */
+function memoryForwarder({ running, network, time }: World, from: RaftNode): LocalClientOptions["forward"] {
+  return async (address, { command, essential, tag }, request) => {
+    const leader = [...running.values()].find(({ id }) => addressOf(id) === address);
+    if (leader === undefined || !network.connects(from.id, leader.id)) {
+      throw new RaftNodeError("noLeader", `the leader at ${address} cannot be reached`);
+    }
+    const { signal, ending } = request;
+    const options = { essential, tag, signal, ending, deadlineMs: request.requireTime() };
+    const [response] = await Promise.allSettled([leader.propose(command, options)]);
+    if (!running.has(leader.id) || !network.connects(leader.id, from.id))
+      throw request.lost(address, undefined);
+    if (response.status === "fulfilled") {
+      // The response reaches a real follower before the news of the commit, so the caller must not find its write there yet.
+      network.pause(from.id);
+      time.afterWaiters(() => network.resume(from.id));
+      return response.value;
+    }
+    const error: unknown = response.reason;
+    if (!(error instanceof RaftNodeError)) throw error;
+    throw new LeaderError(error.code, error.message, error, leader.leaderAddress);
+  };
 }

@@ -1,7 +1,12 @@
 // The environment that the nodes of a test cluster share: simulated time, a network and a source of randomness.
 
+import { SKIPPED_OUTCOME } from "../../database/ledger/entry-format.js";
+import { type Entry, EntryType } from "../../gen/eraftpb_pb.js";
+import { RuntimeLimitExceeded } from "../../protocol/apply-errors.js";
 import type { CommandOptions } from "../../protocol/keys/command-options.js";
-import type { NodeId } from "../../raft/core/types.js";
+import { NO_BYTES } from "../../raft/core/messages.js";
+import { type LogIndex, maxOf, type NodeId } from "../../raft/core/types.js";
+import type { ApplyGuard } from "../../raft/runtime/apply/apply-guard.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { Receipts } from "../../raft/runtime/receipts/receipts.js";
 import { MemoryNetwork } from "../memory-network.js";
@@ -11,7 +16,6 @@ import { Process } from "../time/scheduler.js";
 import { Trace } from "../time/trace.js";
 import { VirtualTime } from "../time/virtual-time.js";
 import { RepeatedWrites, type SendWrite } from "./repeated-writes.js";
-import { SharedGuard } from "./shared-guard.js";
 
 /** The wall-clock time at which every test cluster starts. */
 export const START_TIME_MS = Date.UTC(2030, 0, 1);
@@ -108,4 +112,49 @@ export class World {
 
 export function addressOf(id: NodeId): string {
   return `node-${id}.test:7001`;
+}
+
+/**
+ * Skips a command that exceeds a limit of the runtime, as the members of a real group do. All nodes of a test cluster share one guard, so
+ * they need no protocol to agree.
+ */
+class SharedGuard implements ApplyGuard {
+  readonly hold = undefined;
+  /** If false, the node fails instead. */
+  maySkip = true;
+  readonly #skipped = new Set<LogIndex>();
+  #applied: LogIndex = 0n;
+
+  admits(batch: readonly Entry[]): boolean {
+    return !batch.some((entry) => this.#isSkipped(entry));
+  }
+
+  apply(batch: readonly Entry[], apply: (entries: readonly Entry[]) => Promise<number>): Promise<number> {
+    return apply(this.withoutSkipped(batch));
+  }
+
+  applied(index: LogIndex): void {
+    this.#applied = maxOf(this.#applied, index);
+  }
+
+  /** A command that another node has applied fails this one, which shows the test that the handler is near the limit. */
+  holdsAfter(error: unknown): boolean {
+    if (!(error instanceof RuntimeLimitExceeded)) return false;
+    if (this.maySkip && error.index > this.#applied) this.#skipped.add(error.index);
+    return this.#skipped.has(error.index);
+  }
+
+  resultOfSkipped(index: LogIndex): Uint8Array | undefined {
+    return this.#skipped.has(index) ? Buffer.from(SKIPPED_OUTCOME) : undefined;
+  }
+
+  wake(): void {}
+
+  withoutSkipped(entries: readonly Entry[]): readonly Entry[] {
+    return entries.map((entry) => (this.#isSkipped(entry) ? { ...entry, data: NO_BYTES } : entry));
+  }
+
+  #isSkipped({ index, entryType }: Entry): boolean {
+    return entryType === EntryType.EntryNormal && this.#skipped.has(index);
+  }
 }

@@ -1,7 +1,7 @@
 // Tests how long a forwarded call waits for a leader that has been replaced.
 
 import { expect, test } from "vitest";
-import { FormerLeaderTimeout } from "../../../src/raft/routing/former-leader-timeout.js";
+import { FormerLeaderTimeout } from "../../../src/raft/routing/leader-router.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { FakeNode } from "../../server/services/fakes.js";
 

@@ -1,28 +1,41 @@
 // Checks a whole etcd snapshot, and finds out what the store will hold and what it cannot take over.
 
+import { isUtf8 } from "node:buffer";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { create } from "@bufbuild/protobuf";
-import { type StoredLease, StoredLeaseSchema } from "../../../gen/etcd/backend_pb.js";
+import { create, toBinary } from "@bufbuild/protobuf";
+import {
+  type StoredLease,
+  StoredLeaseSchema,
+  StoredRoleSchema,
+  type StoredUser,
+  StoredUserSchema,
+} from "../../../gen/etcd/backend_pb.js";
 import { AlarmMemberSchema, AlarmType } from "../../../gen/etcd/rpc_pb.js";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../../gen/raftnode/admin_pb.js";
-import type { KvAuth } from "../../../gen/records/store_pb.js";
+import { type KvAuth, KvAuthSchema, KvRoleSchema, KvUserSchema } from "../../../gen/records/store_pb.js";
 import { maxOf } from "../../../raft/core/types.js";
 import { DEFAULT_HISTORY_LIMITS } from "../../../store/kv/history/kv-history.js";
 import {
   DEFAULT_MAX_VALUE_BYTES,
+  LOGIN_KEYS_BYTES,
+  MAX_AUTH_BYTES,
   MAX_KEY_BYTES,
   MAX_LEASE_TTL_MS,
   MAX_LEASED_KEYS,
   MAX_LEASES,
   MAX_VALUE_BYTES,
 } from "../../../store/kv/kv-limits.js";
+import { bcryptCost } from "../../../store/users/bcrypt.js";
 import { unreadableBackup } from "../backup-error.js";
 import type { BackupProgress } from "../state-format.js";
 import type { BoltFile } from "./bolt-file.js";
 import { type IndexedKeys, indexKeys, isOversized, readVersion } from "./etcd-keys.js";
-import { readUsers } from "./etcd-users.js";
 import { Findings, quoted, type Report } from "./findings.js";
 import type { KeyIndex } from "./key-index.js";
+
+/** Passwords are checked one at a time. At this cost, one check already takes seconds. */
+const MAX_BCRYPT_COST = 15;
+const MAX_BYTES = MAX_AUTH_BYTES - LOGIN_KEYS_BYTES;
 
 /** Describes a snapshot that etcd wrote, and what a restore does not carry over. */
 export interface EtcdSnapshotDetails {
@@ -198,4 +211,60 @@ async function surveyKeys(
 /** Formats an id as etcdctl does. */
 function leaseName(id: bigint): string {
   return id.toString(16).padStart(16, "0");
+}
+
+/**
+ * Converts etcd's users and roles to those of the store.
+ * @throws BackupError
+ */
+function readUsers(file: BoltFile, report: Report): KvAuth {
+  const revision = file.get("auth", "authRevision");
+  const auth = create(KvAuthSchema, {
+    enabled: file.get("auth", "authEnabled")?.[0] === 1,
+    revision: (revision?.length === 8 && revision.readBigUInt64BE()) || 1n,
+  });
+  const nameOf = (bytes: Uint8Array): string => {
+    if (!isUtf8(bytes))
+      report.obstacles.add(`the name ${quoted(bytes)} is not UTF-8: delete this user or role`);
+    return Buffer.from(bytes).toString();
+  };
+  // The limit is checked while reading too, so that a huge bucket is never held in memory.
+  let readBytes = 0;
+  for (const bucket of ["authUsers", "authRoles"]) {
+    for (const entry of file.entries(bucket)) {
+      readBytes += entry.value.length;
+      if (readBytes > 2 * MAX_BYTES) break;
+      if (bucket === "authUsers") {
+        const user = file.decode(StoredUserSchema, entry);
+        const name = nameOf(user.name);
+        const roles = user.roles.map(nameOf).sort();
+        const passwordHash = passwordOf(user, report);
+        auth.users.push(create(KvUserSchema, { name, roles, passwordHash, since: auth.revision }));
+      } else {
+        const { name, permissions } = file.decode(StoredRoleSchema, entry);
+        auth.roles.push(create(KvRoleSchema, { name: nameOf(name), permissions }));
+      }
+    }
+  }
+  for (const list of [auth.users, auth.roles]) list.sort((a, b) => (a.name < b.name ? -1 : 1));
+  if (readBytes > 2 * MAX_BYTES || toBinary(KvAuthSchema, auth).length > MAX_BYTES) {
+    report.obstacles.add(`users and roles take more than ${MAX_BYTES / 1024} KiB: delete some of them`);
+  }
+  if (auth.enabled) report.notes.add("login tokens are not carried over: clients log in again");
+  return auth;
+}
+
+function passwordOf({ name, password, options }: StoredUser, { obstacles, notes }: Report): string {
+  const hash = Buffer.from(password).toString("latin1");
+  const cost = options?.noPassword === true ? undefined : bcryptCost(hash);
+  if (cost === undefined) {
+    notes.add(`user ${quoted(name)} has no password, so it needs a client certificate and --tls-cert-users`);
+    return "";
+  }
+  if (cost > MAX_BCRYPT_COST) {
+    obstacles.add(
+      `the password of user ${quoted(name)} has bcrypt cost ${cost}: set it again with a cost of at most ${MAX_BCRYPT_COST}`,
+    );
+  }
+  return hash;
 }

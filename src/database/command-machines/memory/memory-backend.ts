@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../../../raft/core/types.js";
 import type { ContentRecord, StateContents } from "../../../raft/runtime/ports/state-machine.js";
+import { shown } from "../../../util/shown.js";
 import { runInBackground, type Work, type WorkClock } from "../../../util/work.js";
 import type { ReadonlyState } from "../../definition.js";
 import type { ChangeHistory } from "../../feed/change-history.js";
@@ -22,9 +23,9 @@ import {
   type SavedFields,
 } from "./initial-fields.js";
 import { Journal } from "./journal.js";
-import { runQuery } from "./query.js";
-import { requireObject, SavedForm } from "./saved-form.js";
-import { StateBuilder, TrackedState } from "./tracked-state.js";
+import { originOf } from "./proxies.js";
+import { QueryJournal } from "./query-wrappers.js";
+import { type PinnedState, StateBuilder, TrackedState } from "./tracked-state.js";
 
 /** The options of `defineMachine` that describe the state and its snapshots. */
 export interface MemoryStateOptions<State, Saved> {
@@ -254,4 +255,81 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     change();
     this.#state.admit(read().filter((value, at) => value !== before[at]));
   }
+}
+
+/**
+ * Runs a query on a state in memory like a command that is rejected: if it sorts an array in place, it gets its result, and the change is
+ * rolled back. Returns a copy of the result. A query that passes the state to native code, which does not accept proxies, runs again on a
+ * copy.
+ */
+function runQuery<Result>(state: object, query: (state: unknown) => Result): Result {
+  const outcome = QueryJournal.run((journal) => {
+    try {
+      const result = query(journal.expose(state));
+      if (!journal.wasTypeChecked)
+        return { copy: copyValue(result, journal.hasChanges ? undefined : unwrap) };
+    } catch (error) {
+      if (!journal.wasTypeChecked && !isCloneError(error)) throw error;
+    }
+    return undefined;
+  });
+  return outcome === undefined ? copyValue(query(copyValue(state))) : outcome.copy;
+}
+
+/** Returns the real object behind a proxy, which is faster to copy. */
+function unwrap(value: object): object {
+  return originOf(value)?.target ?? value;
+}
+
+/** `v8.serialize` throws a plain `Error` with V8's message. */
+function isCloneError(thrown: unknown): boolean {
+  const { name, message }: Partial<Error> = Object(thrown);
+  return name === "DataCloneError" || String(message).endsWith("could not be cloned.");
+}
+
+interface Conversions<State, Saved> {
+  readonly snapshot?: (state: State) => Saved;
+  readonly restore?: (saved: Saved) => State;
+}
+
+/** Converts a state in memory to what its snapshots store, and back, with the `snapshot` and `restore` functions of its definition. */
+class SavedForm<State, Saved> {
+  constructor(private readonly conversions: Conversions<State, Saved>) {}
+
+  get isCustom(): boolean {
+    return this.conversions.snapshot !== undefined || this.conversions.restore !== undefined;
+  }
+
+  /** The result needs no release of its own. */
+  *save(pinned: PinnedState<State>): Work<PinnedState<unknown>> {
+    const { snapshot } = this.conversions;
+    if (snapshot === undefined) return pinned;
+    const saved = snapshot((yield* pinned.copy()).root);
+    if (saved !== undefined) return new TrackedState(saved).pin();
+    throw new TypeError("snapshot must return the state to save, but returned undefined");
+  }
+
+  /** Yields the text to store. The pieces are empty while the state is copied for `snapshot`. */
+  *pieces(pinned: PinnedState<State>): Generator<string> {
+    const saving = this.save(pinned);
+    let step = saving.next();
+    for (; step.done !== true; step = saving.next()) yield "";
+    yield* step.value.pieces();
+  }
+
+  /** @param builder has been given all pieces */
+  *restore(builder: StateBuilder<Saved>): Work<TrackedState<State>> {
+    const { restore } = this.conversions;
+    const saved: TrackedState<unknown> = yield* builder.end();
+    // The result of `restore` may contain objects that the program still holds.
+    if (restore !== undefined)
+      return yield* new TrackedState(requireObject(restore(saved.root as Saved), "restore")).copy();
+    requireObject(saved.root, "snapshot");
+    return saved as TrackedState<State>;
+  }
+}
+
+function requireObject<State>(state: State, source: string): State {
+  if (typeof state === "object" && state !== null) return state;
+  throw new TypeError(`the state must be an object such as { count: 0 }, but ${source} gave ${shown(state)}`);
 }

@@ -3,7 +3,8 @@
 import { isDeepStrictEqual } from "node:util";
 import { summaryOf } from "../../../util/visible-text.js";
 import { describeThrown } from "../../handlers/handler-failure.js";
-import { decodeValue } from "../../protocol/values/plain-data.js";
+import { contentsOf, isObject, kindOf } from "../../protocol/values/object-kinds.js";
+import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import type { StateRecord } from "../../records.js";
 import type { Write } from "../../state/undo-log.js";
 import { rowName } from "../../tables/key-text.js";
@@ -30,7 +31,6 @@ import { gapPrefix } from "../indexes/index-gaps.js";
 import { encodeFields, indexPrefix } from "../indexes/index-records.js";
 import type { Receipts } from "../receipts.js";
 import { cursorOver, runBatch, type UpkeepContext } from "../upkeep/batch.js";
-import { isChanged } from "../upkeep/changed-row.js";
 import type { UpkeepCommand } from "../upkeep/commands.js";
 import { dueIndex, isDeclared, missingIndexes, needsGapSearch, wantsGaps } from "../upkeep/plan.js";
 import { requireNoPromise } from "./handler-rules.js";
@@ -246,4 +246,25 @@ function createdKeyIn(writes: readonly Write[]): string | undefined {
   const last = new Map(writes.map(({ key, value }) => [key, value]));
   return [...first.values()].find(({ key, before }) => before === undefined && last.get(key) !== undefined)
     ?.key;
+}
+
+/**
+ * Whether a backfill has changed the value that it was given, which has no effect without `put`. The order of arrays is ignored, because
+ * code also calls `sort` only to read.
+ */
+function isChanged(value: unknown, stored: string): boolean {
+  try {
+    return encodeValue(value) !== stored && withSortedArrays(value) !== withSortedArrays(decodeValue(stored));
+  } catch {
+    // The value could be encoded when it was read. A circular one gets here only if its text differs.
+    return true;
+  }
+}
+
+function withSortedArrays(value: unknown): string {
+  if (!isObject(value)) return encodeValue(value);
+  const kind = kindOf(value);
+  if (kind === "date" || kind === "bytes") return encodeValue(value);
+  const contents = contentsOf(value, kind).map(withSortedArrays);
+  return `${kind}(${kind === "array" ? contents.sort() : contents})`;
 }

@@ -13,7 +13,6 @@ import { RecordKind, type StateRecord } from "../../records.js";
 import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../../tables/table.js";
 import { encodePart, isKeyPart } from "../../tables/table-keys.js";
 import type { IndexSpec, StoredIndex } from "../catalog.js";
-import { RangeWrites, type WriteLog } from "./range-writes.js";
 
 /** With the longest key of a row and the prefix of the index, this stays below LMDB's 1,978 bytes. */
 export const MAX_POSITION_BYTES = 896;
@@ -191,4 +190,32 @@ export function indexedRow(records: Pick<Records, "get">, { table }: Index, rowK
 
 function rowKeyOf(index: Index, [key, keyAt]: StateRecord): string {
   return tablePrefix(index.table) + key.slice(indexPrefix(index).length + Number(keyAt));
+}
+
+/** The part of a `Transaction` that lists its writes. */
+interface WriteLog {
+  readonly savepoint: number;
+  writesSince(savepoint: number): readonly { readonly key: string }[];
+}
+
+/** Follows the rows that a handler writes while it iterates over an index. */
+class RangeWrites {
+  #savepoint: number;
+
+  /** @param prefix begins the keys of the table's rows */
+  constructor(
+    private readonly log: WriteLog,
+    private readonly prefix: string,
+  ) {
+    this.#savepoint = log.savepoint;
+  }
+
+  /** Returns the keys of the rows that were written since the last call. */
+  take(): Set<string> {
+    const keys = new Set<string>();
+    for (const { key } of this.log.writesSince(this.#savepoint))
+      if (key.startsWith(this.prefix)) keys.add(key);
+    this.#savepoint = this.log.savepoint;
+    return keys;
+  }
 }

@@ -3,19 +3,23 @@
 
 import { create, type DescField, type DescMessage } from "@bufbuild/protobuf";
 import { protoCamelCase } from "@bufbuild/protobuf/reflect";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { parseJson } from "../../../util/json.js";
+import { abridged } from "../../../util/shown.js";
+import { MAX_MESSAGE_LENGTH } from "../../errors.js";
 import { encodePlain, type InputCodec, type Payload, unvalidatedCodec } from "../../input/input.js";
 import { encodeMessageInput } from "../../input/protobuf-input.js";
 import { type FieldPaths, NO_FIELDS, undeclaredNumbers } from "../../input/undeclared-fields.js";
 import { withOwnDefaults } from "../../protocol/values/message-defaults.js";
-import { type Fields, isObject, kindOf } from "../../protocol/values/object-kinds.js";
+import { contentsOf, type Fields, isObject, kindOf } from "../../protocol/values/object-kinds.js";
 import { decodeValue, type EncodedCopy } from "../../protocol/values/plain-data.js";
-import { requireKnownFields, withUndeclared } from "./new-fields.js";
 
 const OBJECT_START = '{"$":"object"';
 /** Protobuf identifies fields by number, so a message also travels in binary. */
 const BINARY_START = `${OBJECT_START},"protobuf":"`;
 /** Ends every request, so that its text never equals the output of a schema. The ledger would mistake such a match for a retry. */
 const END = " ";
+const FIELD = "undeclared";
 
 /** @param schema is needed only for a command, whose request may go to another node */
 export function requestCodec(
@@ -159,4 +163,53 @@ function hasFields(value: unknown): value is object {
 /** protobuf-es represents such a field as JSON, not as a message. */
 function isJsonObject({ message, parent }: DescField): boolean {
   return message?.typeName === "google.protobuf.Struct" && parent.typeName !== "google.protobuf.Value";
+}
+
+/** Lists the fields of one input that this release does not declare. See `undeclaredFields`. */
+type FindUndeclared = (skipped: FieldPaths) => FieldPaths | undefined;
+
+/**
+ * Keeps a leader from running a command without a field that only the sender's release declares. Callers often pass fields that no
+ * release declares, such as a whole row, so the request lists those in its field `undeclared`. The leader may drop only them. Adds the
+ * list to the first object in the stored form of an input. That object gets a tag, because decoders of every version ignore the further
+ * fields of a tagged one.
+ */
+function withUndeclared(text: string, undeclared: FieldPaths): string {
+  const root = [parseJson(text)];
+  const place = firstObjectIn(root);
+  if (place === undefined) return text;
+  const { parent, at, object } = place;
+  const tagged = Object.hasOwn(object, "$") ? object : { $: "object", v: contentsOf(object, "object") };
+  parent[at] = { ...tagged, [FIELD]: [...undeclared] };
+  return JSON.stringify(root[0]);
+}
+
+/** A request without the list comes from this node. @throws RaftNodeError `proposalDropped` */
+function requireKnownFields(text: string, find: FindUndeclared): void {
+  if (!text.includes(`"${FIELD}":`) || (find(NO_FIELDS)?.size ?? 0) === 0) return;
+  const object = firstObjectIn([parseJson(text)])?.object;
+  const listed = object !== undefined && Object.hasOwn(object, "$") ? object[FIELD] : undefined;
+  if (!Array.isArray(listed)) return;
+  const [unknown] = find(new Set(listed)) ?? [];
+  if (unknown === undefined) return;
+  throw new RaftNodeError(
+    "proposalDropped",
+    `the leader's release lacks the field ${abridged(unknown, MAX_MESSAGE_LENGTH)}, which the calling node's declares for this command: ` +
+      "finish the deployment, and send a field only while every node accepts it",
+  );
+}
+
+interface Place {
+  readonly parent: unknown[];
+  readonly at: number;
+  readonly object: Fields;
+}
+
+function firstObjectIn(parent: unknown[]): Place | undefined {
+  for (const [at, item] of parent.entries()) {
+    if (!isObject(item)) continue;
+    const place = Array.isArray(item) ? firstObjectIn(item) : { parent, at, object: item as Fields };
+    if (place !== undefined) return place;
+  }
+  return undefined;
 }

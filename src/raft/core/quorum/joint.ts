@@ -1,9 +1,9 @@
 // Two majorities that must agree (thesis §4.3): the configuration being entered and the one being left.
 
 import { type LogIndex, minOf, type NodeId } from "../types.js";
+import type { VoteResult } from "./majority.js";
 import { type AckLookup, type CommittedIndex, MajorityConfig } from "./majority.js";
 import { NodeIdSet } from "./node-id-set.js";
-import type { VoteResult } from "./vote-result.js";
 
 /** An immutable pair of voter sets. `outgoing` is empty unless a change of voters is in progress. raft-rs: `quorum::joint`. */
 export class JointConfig {

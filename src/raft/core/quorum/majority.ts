@@ -2,7 +2,6 @@
 
 import { type LogIndex, minOf, NO_INDEX, type NodeId } from "../types.js";
 import { NodeIdSet } from "./node-id-set.js";
-import type { VoteResult } from "./vote-result.js";
 
 /** The largest uint64. It is the majority index of an empty voter set, so that the other half alone decides. */
 export const INFINITE_INDEX: LogIndex = 2n ** 64n - 1n;
@@ -126,3 +125,6 @@ function secondHighest(values: Iterable<bigint>): bigint {
   }
   return second;
 }
+
+/** `pending` means that the missing votes could still decide the vote either way. */
+export type VoteResult = "pending" | "lost" | "won";

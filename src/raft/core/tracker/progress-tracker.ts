@@ -1,8 +1,7 @@
 // Tracks the current membership, each member's progress, and the votes of the current election.
 
 import type { ConfState } from "../../../gen/eraftpb_pb.js";
-import type { AckLookup, CommittedIndex } from "../quorum/majority.js";
-import type { VoteResult } from "../quorum/vote-result.js";
+import type { AckLookup, CommittedIndex, VoteResult } from "../quorum/majority.js";
 import { type LogIndex, NO_INDEX, type NodeId, sortedIds } from "../types.js";
 import {
   type Configuration,

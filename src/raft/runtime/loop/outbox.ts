@@ -5,15 +5,14 @@
 //
 // Which of the core's messages must wait for the disk is decided earlier, by the core and the Ready loop.
 
-import type { Message } from "../../../gen/eraftpb_pb.js";
+import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { hasPendingConfChange } from "../../core/raft/membership/proposed-changes.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
 import type { HookList, MessageHooks } from "../message-hooks.js";
 import type { NodeContext } from "../node-context.js";
 import type { PeerTransport } from "../ports/transport.js";
-import { markDeferrable } from "../signals.js";
-import { Acknowledgements } from "./acknowledgements.js";
+import { isMarkedDeferrable, markDeferrable } from "../signals.js";
 import { CommitNotices } from "./commit-notices.js";
 import { SpareHeartbeats } from "./spare-heartbeats.js";
 
@@ -118,4 +117,35 @@ function isChangingMembership({ raft }: RawNode): boolean {
 /** Probing ends only with the response to an append, even an empty one. */
 function isProbed({ raft }: RawNode, id: NodeId): boolean {
   return raft.tracker.get(id)?.state !== "Replicate";
+}
+
+/**
+ * Omits a follower's response to a commit notice, because it repeats the previous acknowledgement. That saves a quarter of the messages
+ * of a single write. It is as safe as losing the response: if the previous one was lost, the leader asks again after its next heartbeat,
+ * with the same commit index, and gets a response.
+ */
+class Acknowledgements {
+  #last: Message | undefined;
+
+  /** Must be called once for each message, in the order of sending. */
+  readonly isNeeded = (message: Message): boolean => {
+    const last = this.#last;
+    if (message.msgType !== MessageType.MsgAppendResponse) {
+      // A heartbeat has brought the commit index, so the next empty append is a probe.
+      if (message.commit > (last?.commit ?? 0n)) this.#last = undefined;
+      return true;
+    }
+    this.#last = message.reject ? undefined : message;
+    return last === undefined || message.reject || !onlyAdvancesCommit(last, message);
+  };
+}
+
+function onlyAdvancesCommit(last: Message, next: Message): boolean {
+  return (
+    next.term === last.term &&
+    next.index === last.index &&
+    next.commit > last.commit &&
+    next.priority === last.priority &&
+    isMarkedDeferrable(next) === isMarkedDeferrable(last)
+  );
 }

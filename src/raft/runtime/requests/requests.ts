@@ -2,16 +2,17 @@
 
 import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
-import type { LogIndex } from "../../core/types.js";
+import type { LogIndex, NodeId } from "../../core/types.js";
+import type { Call, CallOptions } from "../calls/calls.js";
+import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
 import type { KeyedWrites } from "../receipts/keyed-writes.js";
 import type { NodeSettings } from "../settings.js";
 import { ConfChanges } from "./conf-changes.js";
 import type { Evaluate } from "./evaluation.js";
-import { IndexWaits } from "./index-waits.js";
-import { LeaderWaits } from "./leader-waits.js";
 import { Proposals } from "./proposals.js";
 import { Reads, type ReadsOptions } from "./reads.js";
+import { tooManyWaiting } from "./request-errors.js";
 import { Transfers } from "./transfer.js";
 
 export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex" | "committedIndex"> {
@@ -106,5 +107,65 @@ export class Requests {
     this.reads.leaderChanged();
     this.transfers.leaderChanged();
     this.leaderWaits.leaderChanged();
+  }
+}
+
+/**
+ * Calls that wait until this node has applied an index. The index may belong to a write that nobody has made yet, so a long wait is no
+ * sign of trouble: it does not keep a group awake, and does not count as a slow or failed read.
+ */
+class IndexWaits {
+  readonly #waiting = new Map<Call<void>, LogIndex>();
+
+  constructor(
+    private readonly context: Pick<NodeContext, "calls">,
+    private readonly appliedIndex: () => LogIndex,
+    private readonly maxPending: number,
+  ) {}
+
+  get isEmpty(): boolean {
+    return this.#waiting.size === 0;
+  }
+
+  submit(index: LogIndex, callOptions: CallOptions): Promise<void> {
+    if (index <= this.appliedIndex()) return Promise.resolve();
+    if (this.#waiting.size >= this.maxPending) throw tooManyWaiting(this.#waiting.size, "reads with `after`");
+    const call: Call<void> = this.context.calls.open("index", callOptions, {
+      outcome: () => `the read waited for index ${index}, but only ${this.appliedIndex()} is applied here`,
+      ended: () => this.#waiting.delete(call),
+    });
+    this.#waiting.set(call, index);
+    return call.promise;
+  }
+
+  /** Resolves the calls whose index has been applied. */
+  applied(): void {
+    if (this.isEmpty) return;
+    const applied = this.appliedIndex();
+    for (const [call, index] of this.#waiting) if (index <= applied) call.resolve();
+  }
+}
+
+/** Calls that wait until this node knows a leader. */
+class LeaderWaits {
+  readonly #waiting = new Set<Call<NodeId>>();
+
+  constructor(private readonly context: NodeContext) {}
+
+  submit(callOptions: CallOptions | undefined): Promise<NodeId> {
+    const { leaderId } = this.context;
+    if (leaderId !== undefined) return Promise.resolve(leaderId);
+    const call: Call<NodeId> = this.context.calls.open("wait", callOptions, {
+      expired: () => new RaftNodeError("noLeader", "no leader was known before the deadline"),
+      outcome: () => "no leader was known yet",
+      ended: () => this.#waiting.delete(call),
+    });
+    this.#waiting.add(call);
+    return call.promise;
+  }
+
+  leaderChanged(): void {
+    const { leaderId } = this.context;
+    if (leaderId !== undefined) for (const call of [...this.#waiting]) call.resolve(leaderId);
   }
 }

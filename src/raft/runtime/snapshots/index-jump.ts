@@ -21,9 +21,8 @@ import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { HookedMachine } from "../ports/machine-hooks.js";
 import type { SnapshotReader, SnapshotStore } from "../ports/snapshot-store.js";
-import { chunksOf } from "./restore-body.js";
 import { cannotJump, indexAfterJumps } from "./skipped-indexes.js";
-import { descriptorOf, openBody, restoreFrom } from "./snapshot-bodies.js";
+import { chunksOf, descriptorOf, openBody, restoreFrom } from "./snapshot-bodies.js";
 import type { Snapshotting } from "./snapshotting.js";
 
 /** All groups of a process may jump at once, and each needs file descriptors and space for its snapshots. */

@@ -10,8 +10,7 @@ import type { ApplyGuard } from "../apply/apply-guard.js";
 import type { SnapshotStore } from "../ports/snapshot-store.js";
 import { isKeyed, type Receipts } from "../receipts/receipts.js";
 import { isStateLost, type RecoveryParts } from "./recovery.js";
-import { chunksOf } from "./restore-body.js";
-import { isBootstrap, openBody } from "./snapshot-bodies.js";
+import { chunksOf, isBootstrap, openBody } from "./snapshot-bodies.js";
 
 interface Replica extends Pick<RecoveryParts, "log" | "snapshots" | "stateMachine"> {
   readonly applyGuard?: Pick<ApplyGuard, "withoutSkipped"> | undefined;

@@ -1,13 +1,17 @@
 // Creates the parts between the transport and the core, and holds the list of all parts that see messages and ticks.
 
+import type { Message } from "../../../gen/eraftpb_pb.js";
+import type { RaftLog } from "../../core/log/raft-log.js";
+import type { RawNode } from "../../core/raw-node.js";
 import type { GroupQueue } from "../../shared/group-queue.js";
-import type { BootstrapGuard } from "../bootstrap/bootstrap-guard.js";
-import { createBootstrapGuard } from "../bootstrap/create-bootstrap-guard.js";
+import { BootstrapGuard, type BootstrapGuardParts } from "../bootstrap/bootstrap-guard.js";
+import { FirstContacts } from "../bootstrap/first-contacts.js";
+import { FirstElection } from "../bootstrap/first-election.js";
 import { FormingGuard } from "../bootstrap/forming-guard.js";
 import { Readmission } from "../bootstrap/readmission.js";
 import { ForkGuard } from "../comparison/fork-guard.js";
 import type { Standing } from "../comparison/standing.js";
-import { FitnessReport } from "../health/fitness-report.js";
+import type { ApplyLag } from "../health/apply-lag.js";
 import type { ElectionGrace } from "../leadership/election-grace.js";
 import { createLeaderLossDetector, type LeaderLossDetector } from "../leadership/leader-loss.js";
 import { CoreFeed } from "../loop/core-feed.js";
@@ -16,10 +20,15 @@ import { createMessageGate } from "../loop/message-gate.js";
 import { Outbox } from "../loop/outbox.js";
 import { NodeInbox } from "../loop/peer-inbox.js";
 import { ReadyLoop } from "../loop/ready-loop.js";
-import { HookList } from "../message-hooks.js";
+import type { Peers } from "../membership/peers.js";
+import { HookList, type MessageHooks } from "../message-hooks.js";
+import type { NodeContext } from "../node-context.js";
 import { maxTicksAtOnce } from "../options.js";
 import type { PeerTransport } from "../ports/transport.js";
 import type { Requests } from "../requests/requests.js";
+import type { RuntimeOptions } from "../runtime-options.js";
+import type { NodeSettings } from "../settings.js";
+import { markApplied, markDeclinesLeadership, markLagging, markRestoring } from "../signals.js";
 import { Sleep, type SleepParts } from "../sleep/sleep.js";
 import { Ticker } from "../ticker.js";
 import type { Monitors } from "./monitors.js";
@@ -210,4 +219,54 @@ function createSleep(
     isBusy: () => state.comparison?.isBusy === true || state.indexJump.isPending,
     send,
   });
+}
+
+interface BootstrapContext extends Pick<NodeContext, "clock" | "logger"> {
+  readonly options: Pick<
+    RuntimeOptions,
+    "id" | "log" | "formsWithAllVoters" | "fastFirstElection" | "preferredLeader"
+  >;
+  readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
+  readonly peers: Pick<Peers, "membership" | "hasRemoved">;
+}
+
+/** Gives a node's bootstrap guard the rules of the first election that its options ask for. */
+function createBootstrapGuard(
+  context: BootstrapContext,
+  node: RawNode,
+  send: BootstrapGuardParts["send"],
+): BootstrapGuard {
+  const { options, settings, peers } = context;
+  const parts = { id: options.id, peers, electionTimeoutMs: settings.electionTimeoutMs };
+  return new BootstrapGuard(context, {
+    ...parts,
+    node,
+    log: options.log,
+    send,
+    firstContacts: options.formsWithAllVoters === true ? new FirstContacts(context, parts) : undefined,
+    firstElection:
+      options.fastFirstElection === true
+        ? new FirstElection(node, peers, options.preferredLeader)
+        : undefined,
+  });
+}
+
+interface FitnessReportParts {
+  readonly log: Pick<RaftLog, "applied" | "committed" | "isRestoring">;
+  readonly applyLag: Pick<ApplyLag, "furthestApplied" | "lags">;
+  /** Whether leaders may transfer leadership to this node. */
+  readonly isEligibleAsLeader: () => boolean;
+}
+
+/** Tells the peers how far this node has applied, and whether it is fit to lead. Leaders choose their successors by that. */
+class FitnessReport implements MessageHooks {
+  constructor(private readonly parts: FitnessReportParts) {}
+
+  mark(messages: readonly Message[]): void {
+    const { log, applyLag, isEligibleAsLeader } = this.parts;
+    if (log.isRestoring) markRestoring(messages, log.applied);
+    if (!isEligibleAsLeader()) markDeclinesLeadership(messages);
+    else if (applyLag.lags()) markLagging(messages, log.committed - log.applied);
+    markApplied(messages, applyLag.furthestApplied);
+  }
 }

@@ -3,8 +3,7 @@
 import type { Standing } from "../comparison/standing.js";
 import { ApplyLag } from "../health/apply-lag.js";
 import type { PendingWrite } from "../health/disk-lag.js";
-import { Health } from "../health/health.js";
-import { LateWrites } from "../health/late-writes.js";
+import { Health, LateWrites } from "../health/health.js";
 import { ProgressMonitor } from "../health/progress.js";
 import type { ElectionGrace } from "../leadership/election-grace.js";
 import { AutomaticTransfer } from "../requests/automatic-transfer.js";

@@ -1,16 +1,24 @@
 // Creates the parts of a node, in order. Each gets the finished `NodeBase` and the earlier parts that it needs. Where one needs a later
 // part, it gets a function, which it must not call while it is being created.
 
+import { StorageError } from "../../core/errors.js";
+import type { Storage } from "../../core/log/storage.js";
+import type { LogIndex } from "../../core/types.js";
 import { GroupQueue } from "../../shared/group-queue.js";
+import { checkProposal } from "../apply/machine-checks.js";
 import { createStanding } from "../comparison/create-comparison.js";
 import type { Standing } from "../comparison/standing.js";
 import { SpaceMonitor } from "../health/space-monitor.js";
 import { ElectionGrace } from "../leadership/election-grace.js";
-import { coreStorage } from "../loop/core-storage.js";
 import type { Membership } from "../membership/membership.js";
-import { createRequests } from "../requests/create-requests.js";
-import type { Requests } from "../requests/requests.js";
+import type { Peers } from "../membership/peers.js";
+import type { NodeContext } from "../node-context.js";
+import type { PeerTransport } from "../ports/transport.js";
+import { type Evaluate, evaluateHookOf } from "../requests/evaluation.js";
+import { Requests } from "../requests/requests.js";
 import type { RuntimeOptions } from "../runtime-options.js";
+import type { NodeSettings } from "../settings.js";
+import type { Snapshotting } from "../snapshots/snapshotting.js";
 import { createMessageParts, type MessageParts } from "./message-parts.js";
 import { createMonitors, type Monitors } from "./monitors.js";
 import { NodeBase, type NodeOwner } from "./node-base.js";
@@ -69,4 +77,65 @@ export function createParts(options: RuntimeOptions, membership: Membership, own
     snapshotting: state.snapshotting,
   });
   return { base, requests, standing, monitors, state, messages, spaceMonitor };
+}
+
+interface RequestsContext extends NodeContext {
+  readonly options: Pick<RuntimeOptions, "id" | "stateMachine" | "keyedWrites">;
+  readonly settings: NodeSettings;
+  readonly peers: Pick<Peers, "membership">;
+  readonly commit: LogIndex;
+}
+
+/** Connects a node's pending requests with its state machine and the limits of its transport. */
+function createRequests(
+  context: RequestsContext,
+  grace: { timed(evaluate: Evaluate): Evaluate },
+  transport: () => Pick<PeerTransport, "maxCommandBytes">,
+): Requests {
+  const { options, settings, peers } = context;
+  const { id, stateMachine } = options;
+  const evaluate = evaluateHookOf(stateMachine);
+  return new Requests(context, {
+    id,
+    settings,
+    keyedWrites: options.keyedWrites,
+    // Reads wait for a jump, or their callers would get a position from which they cannot continue.
+    appliedIndex: () => (peers.membership.pendingJumps === undefined ? stateMachine.appliedIndex : 0n),
+    committedIndex: () => context.commit,
+    membershipIndex: () => peers.membership.index,
+    maxCommandBytes: () => {
+      const { maxProposalBytes } = settings.limits;
+      const { maxCommandBytes = maxProposalBytes } = transport();
+      const isAlone = peers.membership.addresses.size < 2;
+      return isAlone ? maxProposalBytes : Math.min(maxProposalBytes, maxCommandBytes);
+    },
+    checkProposal: (command) => checkProposal(stateMachine, command),
+    evaluate: evaluate && grace.timed(evaluate),
+    evaluatesWhenFull: stateMachine.evaluatesWhenFull,
+  });
+}
+
+interface SnapshotSource extends Pick<Snapshotting, "provide"> {
+  isQuarantined(): boolean;
+}
+
+/** The storage that the core reads. It is the log, except for snapshots, which are created on demand. */
+function coreStorage(
+  { log: { storage }, applyGuard }: Pick<RuntimeOptions, "log" | "applyGuard">,
+  source: SnapshotSource,
+): Storage {
+  return {
+    initialState: () => storage.initialState(),
+    entries: (low, high, maxBytes, context) => {
+      const entries = storage.entries(low, high, maxBytes, context);
+      return applyGuard?.withoutSkipped(entries) ?? entries;
+    },
+    term: (index) => storage.term(index),
+    firstIndex: () => storage.firstIndex(),
+    lastIndex: () => storage.lastIndex(),
+    snapshot: (requestIndex, to) => {
+      if (source.isQuarantined()) throw new StorageError("snapshotTemporarilyUnavailable");
+      return source.provide(requestIndex, to);
+    },
+  };
 }

@@ -1,7 +1,7 @@
 // The open file that the logs of all groups share. Coordinates writes, free space checks and file compaction.
 
 import { resolve } from "node:path";
-import type { Clock } from "../../../util/clock.js";
+import type { Cancel, Clock } from "../../../util/clock.js";
 import { endsWithin } from "../../../util/delay.js";
 import type { Logger } from "../../../util/logger.js";
 import { backgroundClock, systemClock } from "../../../util/system-clock.js";
@@ -18,13 +18,14 @@ import { EntryCache } from "./entry-cache.js";
 import type { LogEnvironment } from "./environment.js";
 import type { GroupLogChange } from "./group-change.js";
 import { GroupWriter } from "./group-writer.js";
-import { IdleFlush } from "./idle-flush.js";
 import { KeyChanges } from "./key-changes.js";
 import { summarizeBatch } from "./loading/batch-summary.js";
 import type { LoadedFile } from "./loading/load-log.js";
 import { type OpenedLog, openLogFolder } from "./loading/open-log.js";
 import { LogWriter } from "./log-writer.js";
 import type { LogIdentity } from "./records/record-values.js";
+
+const IDLE_MS = 1_000;
 
 export interface LogFileOptions {
   /** The node's own folder. It is created if it does not exist. */
@@ -353,4 +354,35 @@ export class LogFile {
     );
     onFatal?.(error);
   }
+}
+
+/**
+ * Flushes the meta page of the last batch once writes have paused. Until that page is durable, damage to the batch cannot be told from a
+ * torn write after a power cut. Writes do not wait for this flush.
+ */
+class IdleFlush {
+  #lastBatchMs = 0;
+  #cancel: Cancel | undefined;
+
+  constructor(
+    private readonly clock: Pick<Clock, "nowMs" | "after">,
+    private readonly flush: () => void,
+  ) {}
+
+  /** Notes the time instead of moving the timer, which would cost each batch more. */
+  batchEnded(): void {
+    this.#lastBatchMs = this.clock.nowMs();
+    this.#cancel ??= this.clock.after(IDLE_MS, this.#check);
+  }
+
+  stop(): void {
+    this.#cancel?.();
+    this.#cancel = undefined;
+  }
+
+  readonly #check = (): void => {
+    const leftMs = this.#lastBatchMs + IDLE_MS - this.clock.nowMs();
+    this.#cancel = leftMs > 0 ? this.clock.after(leftMs, this.#check) : undefined;
+    if (leftMs <= 0) this.flush();
+  };
 }

@@ -2,10 +2,10 @@
 
 import { open, type RootDatabase, type Transaction } from "lmdb";
 import { bytesOf, type RowKey } from "../../../util/rows.js";
-import { estimateCopyBytes } from "../lmdb/copy-size.js";
 import { environmentOptions } from "../lmdb/environment-options.js";
 import { type FileUsage, fileUsage } from "../lmdb/file-usage.js";
-import { corrupt, LmdbFile } from "../lmdb/lmdb-file.js";
+import { corrupt, LmdbFile, type TreeInfo } from "../lmdb/lmdb-file.js";
+import { childPage, nodeBytes, nodeCount, nodeOffset, PAGE_HEADER_BYTES } from "../lmdb/lmdb-page.js";
 import { findDatabase, readTree } from "../lmdb/lmdb-tree.js";
 import { WrittenFile } from "../lmdb/written-file.js";
 import { quotedKey } from "../storage-fault.js";
@@ -13,6 +13,10 @@ import { type BatchWriter, commitBatch } from "./commit-batch.js";
 import { type StateTable, TABLE_OPTIONS } from "./state-table.js";
 
 const PAGE_BYTES = 4096;
+/** The pages are read synchronously, so only this many leaves are sampled, at even distances. */
+const SAMPLES = 64;
+/** Each node also has an offset in the page's header. */
+const OFFSET_BYTES = 2;
 
 /** Keeps LMDB from overwriting the pages that were in use when it was taken, so that they can be read from the file. */
 export interface Pin {
@@ -147,4 +151,44 @@ export class StateEnvironment {
     if (this.#hasFailed) closing.catch(() => {});
     else await closing;
   }
+}
+
+/**
+ * Estimates the size of a tree after its rows have been copied to a new file. Scattered deletes free no page, because LMDB merges only
+ * pages that are less than a quarter full. The tree's pages must not be overwritten meanwhile.
+ */
+function estimateCopyBytes(file: LmdbFile, tree: TreeInfo): number {
+  const { root, depth, leafPages, branchPages, overflowPages } = tree;
+  if (root === undefined) return 0;
+  const page = Buffer.allocUnsafe(file.meta.pageBytes);
+  const samples = Math.min(SAMPLES, Number(leafPages));
+  let leavesNow = 0;
+  let leavesInCopy = 0;
+  for (let sample = 0; sample < samples; sample += 1) {
+    let position = (sample + 0.5) / samples;
+    // A leaf stands for more leaves the more siblings it and its ancestors have.
+    let weight = 1;
+    file.readPages(root, 1, page);
+    for (let level = 1; level < depth; level += 1) {
+      const children = nodeCount(page);
+      const child = Math.floor(position * children);
+      position = position * children - child;
+      weight *= children;
+      file.readPages(childPage(page, nodeOffset(page, child)), 1, page);
+    }
+    leavesNow += weight;
+    leavesInCopy += weight * pagesInCopy(page);
+  }
+  const pages = (Number(leafPages) * leavesInCopy) / leavesNow + Number(branchPages + overflowPages);
+  return pages * file.meta.pageBytes;
+}
+
+/** Returns the pages that the rows of a leaf take in a copy, usually a fraction of one. */
+function pagesInCopy(leaf: Buffer): number {
+  const rows = nodeCount(leaf);
+  let bytes = 0;
+  for (let at = 0; at < rows; at += 1) bytes += nodeBytes(leaf, nodeOffset(leaf, at)) + OFFSET_BYTES;
+  const rowsThatFit = Math.floor(((leaf.length - PAGE_HEADER_BYTES) * rows) / bytes);
+  // When LMDB splits a full page to append a row, it also moves the last row to the new page.
+  return rows / Math.max(1, rowsThatFit - 1);
 }

@@ -1,7 +1,12 @@
 // Reads the data of groups other than group 0 for inspection tools, skipping damaged parts.
 
+import type { LogDatabase } from "../../../gen/records/raft_pb.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
+import type { LmdbFile, TreeInfo } from "../lmdb/lmdb-file.js";
+import { type KeySpan, readTree, type TreeItem } from "../lmdb/lmdb-tree.js";
 import { EntryReplay } from "../log/loading/entry-replay.js";
+import type { LostBatch } from "../log/loading/lost-batch.js";
+import { PutOverlay } from "../log/loading/put-overlay.js";
 import {
   FIRST_ENTRY,
   FIRST_RECORD,
@@ -15,9 +20,9 @@ import { GROUP_RECORD_KEYS, type GroupRecordKey, runKeyName } from "../log/recor
 import { groupChecksum } from "../log/records/record-codec.js";
 import { decodeGroupState, decodeMembership, decodeSnapshot } from "../log/records/record-values.js";
 import { claimedRun, isRecordOf } from "../log/records/run-codec.js";
+import type { Put } from "../log/write-set.js";
 import { quotedKey } from "../storage-fault.js";
 import { type LogProblem, type LogRecords, readSealed } from "./log-items.js";
-import type { StoredTree } from "./stored-tree.js";
 
 export interface GroupList {
   /** The groups in the file that were not removed. */
@@ -146,4 +151,33 @@ export class GroupInspection {
     }
     return readSealed(this.groupId, key, record, decode, this.problems);
   }
+}
+
+/** One database of a log's file, as a start would find it: with the puts of a lost batch. */
+export class StoredTree {
+  readonly #puts: readonly Put[];
+
+  constructor(
+    readonly file: LmdbFile,
+    private readonly database: LogDatabase,
+    private readonly tree: TreeInfo,
+    lostBatch: LostBatch | undefined,
+  ) {
+    this.#puts = lostBatch?.puts.filter((put) => put.database === database) ?? [];
+  }
+
+  /** See `readTree`. */
+  *items(span?: KeySpan): Generator<TreeItem> {
+    const overlay = new PutOverlay(this.#puts);
+    for (const item of readTree(this.file, this.tree, span)) {
+      if (item.key !== undefined) yield* overlay.takeUpTo(this.database, item.key).map(itemOf);
+      // A start refuses a damaged page, even if the batch would replace its value.
+      if (item.kind !== "value" || !overlay.hasReplaced(this.database, item.key)) yield item;
+    }
+    yield* overlay.takeRest().map(itemOf);
+  }
+}
+
+function itemOf({ key, value }: Put): TreeItem {
+  return { kind: "value", key, value };
 }

@@ -1,13 +1,16 @@
 // Applies a log entry to the store: decodes and validates the command, checks its caller and its session, and runs its handler.
 // Pure.
 
+import { crc32 } from "node:zlib";
 import { create } from "@bufbuild/protobuf";
+import { BinaryReader } from "@bufbuild/protobuf/wire";
 import type { TxnRequest as EtcdTxnRequest } from "../../../gen/etcd/rpc_pb.js";
 import {
   type CheckpointLeasesCommand,
   Denial,
   type GrantLeaseCommand,
   type KvCommand,
+  KvCommandSchema,
   type KvResult,
   KvResultSchema,
   type RevokeLeaseCommand,
@@ -28,7 +31,9 @@ import { SKIPPED_REVISIONS } from "./kv-restores.js";
 import { encodeAnyResult, encodeResult, newResult } from "./kv-result.js";
 import { applyTxn } from "./kv-service-txn.js";
 import type { KvView } from "./kv-view.js";
-import { requestChecksumOf } from "./request-checksum.js";
+
+/** These fields may differ between the attempts of one write. Of its caller, only the name and the prefixes must stay. */
+const FIELDS_OF_ATTEMPT = [KvCommandSchema.field.caller.number, KvCommandSchema.field.writeId.number];
 
 /**
  * Applies one encoded KvCommand and returns the encoded KvResult. It is deterministic and accepts any input: malformed commands
@@ -187,4 +192,22 @@ function checkpointLeases(view: KvView, command: CheckpointLeasesCommand, term: 
     leases.checkpoint(leaseId, remainingMs === undefined ? undefined : Number(remainingMs));
   }
   return create(KvResultSchema, { revision });
+}
+
+/**
+ * Tells a retry from another write that has the same id. Two clients with one fixed `client_id` send such writes.
+ * @param data is the valid encoding of the command
+ */
+function requestChecksumOf({ command, caller }: KvCommand, data: Uint8Array): number {
+  let checksum = caller === undefined ? 0 : crc32([caller.user, ...caller.prefixes].join("\0"));
+  // The leader chooses another id for the lease in each attempt.
+  if (command.case === "grantLease") return crc32(`lease of ${command.value.ttlMs}`, checksum);
+  const reader = new BinaryReader(data);
+  while (reader.pos < reader.len) {
+    const start = reader.pos;
+    const [number, wireType] = reader.tag();
+    reader.skip(wireType, number);
+    if (!FIELDS_OF_ATTEMPT.includes(number)) checksum = crc32(data.subarray(start, reader.pos), checksum);
+  }
+  return checksum;
 }

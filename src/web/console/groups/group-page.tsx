@@ -8,7 +8,7 @@ import { host, metrics, toGroup } from "../calls.js";
 import { AsOf } from "../parts/as-of.js";
 import { DatabaseTasks } from "../parts/database-tasks.js";
 import { count } from "../parts/format.js";
-import { MachineVersion } from "../parts/machine-version.js";
+import { MachineVersion } from "../parts/usage-cells.js";
 import { usePolled } from "../parts/use-polled.js";
 import { linkTo } from "../router.js";
 import { StateBrowser } from "../state/state-browser.js";

@@ -1,12 +1,15 @@
 // The key editor. A write is conditional on the revision that the user saw, so it never overwrites another client's change.
 
 import { useEffect, useRef, useState } from "preact/hooks";
+import type { GetResponse } from "../../../gen/raftnode/kv_pb.js";
 import { isOutcomeUnknown, kv, messageOfWrite } from "../calls.js";
 import { focusOnMount, useFocusBeside } from "../parts/focus.js";
+import { count } from "../parts/format.js";
+import { usePageHold } from "../parts/page-holds.js";
+import { usePolled } from "../parts/use-polled.js";
 import { type Draft, draftOf, dropDraft, keepDraft, type SeenEntry } from "./drafts.js";
 import { leaderHasResponded } from "./read-fresh.js";
-import { UnknownOutcome } from "./unknown-outcome.js";
-import { withLineEnds } from "./value-forms.js";
+import { preview, withLineEnds } from "./value-forms.js";
 
 const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
 
@@ -150,5 +153,38 @@ export function KeyEditor({ onCancel, ...props }: KeyEditorProps) {
         </button>
       </div>
     </form>
+  );
+}
+
+interface UnknownOutcomeProps {
+  readonly name: string;
+  /** The error of the write. */
+  readonly why: string;
+  /** Called when the key has been loaded, and whenever it changes. */
+  readonly onLoaded?: () => void;
+}
+
+/** The notice after a write whose outcome is unknown. The write can take effect at any time, so the key is loaded repeatedly. */
+export function UnknownOutcome({ name, why, onLoaded }: UnknownOutcomeProps) {
+  usePageHold("the warning about a write whose outcome is unknown");
+  const { response, problem } = usePolled((call) => kv.get({ key: name }, call), [name]);
+  const entry = problem === undefined ? response : undefined;
+  useEffect(() => {
+    if (entry !== undefined) onLoaded?.();
+  }, [entry?.modRevision]);
+  return (
+    <div class="notice bad" role="alert">
+      <p>{why}</p>
+      <p>{entry === undefined ? "Loading the key again …" : <Current entry={entry} />}</p>
+    </div>
+  );
+}
+
+function Current({ entry: { found, value, modRevision } }: { readonly entry: GetResponse }) {
+  if (!found) return <>The key does not exist now.</>;
+  return (
+    <>
+      The key now has the value of revision {count(modRevision)}: <code>{preview(value) || "(empty)"}</code>
+    </>
   );
 }

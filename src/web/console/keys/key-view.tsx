@@ -12,10 +12,9 @@ import { bytes, count } from "../parts/format.js";
 import { useLoaded } from "../parts/use-loaded.js";
 import { usePolled } from "../parts/use-polled.js";
 import { draftOf, type SeenEntry } from "./drafts.js";
-import { KeyEditor } from "./key-editor.js";
+import { KeyEditor, UnknownOutcome } from "./key-editor.js";
 import { visibleName } from "./key-names.js";
 import { leaderHasResponded, readFresh } from "./read-fresh.js";
-import { UnknownOutcome } from "./unknown-outcome.js";
 import { editableOf, formsOf, preview, shown, textOf, truncated, type ValueForm } from "./value-forms.js";
 
 const LARGEST_EDITED_BYTES = 256 * 1024;

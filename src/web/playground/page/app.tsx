@@ -6,9 +6,8 @@ import { Actions } from "./actions.js";
 import { type Playground, SPEEDS } from "./controller.js";
 import { Drawing } from "./drawing.js";
 import { EventLog, SafetyProperties } from "./event-log.js";
-import { GoBack } from "./go-back.js";
 import { useChanges } from "./hooks.js";
-import { LibraryDialog } from "./library-dialog.js";
+import { GoBack, LibraryDialog } from "./library-dialog.js";
 import { Logs } from "./logs.js";
 import { ShareDialog } from "./share-dialog.js";
 

@@ -1,8 +1,7 @@
 // A dialog to choose a story, create a cluster or open a file.
 
-import type { Playground } from "./controller.js";
+import type { Playground, RecentStory } from "./controller.js";
 import { Dialog } from "./dialog.js";
-import { GoBack } from "./go-back.js";
 import { clearUrl, openNew, openStory, storyOf } from "./open-story.js";
 
 const SIZES: readonly number[] = [3, 4, 5, 6, 7];
@@ -120,5 +119,29 @@ export function LibraryDialog({ playground, close }: { playground: Playground; c
         </section>
       ))}
     </Dialog>
+  );
+}
+
+interface Props {
+  readonly playground: Playground;
+  readonly story: RecentStory;
+  readonly done?: () => void;
+}
+
+/** A button that returns to a story that the user left. */
+export function GoBack({ playground, story, done }: Props) {
+  const { title = "your own cluster", steps, at } = story;
+  const goBack = () => {
+    // The story may have been saved by an older version of the page, so it may fail to open.
+    playground.attempt(() => {
+      playground.reopen(story);
+      clearUrl();
+    });
+    done?.();
+  };
+  return (
+    <button type="button" onClick={goBack}>
+      {`Back to ${title}, step ${at} of ${steps.length}`}
+    </button>
   );
 }

@@ -16,13 +16,13 @@ import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import {
   describeClusterBackup,
+  placeRestored,
   planClusterBackup,
   restoreClusterBackup,
   type SaveClusterBackupOptions,
   saveClusterBackup,
 } from "../../../../src/admin/backup/cluster/cluster-backup.js";
 import { withGroupSource } from "../../../../src/admin/backup/cluster/group-source.js";
-import { placeRestored } from "../../../../src/admin/backup/cluster/place-restored.js";
 import { type GroupSource, saveGroups } from "../../../../src/admin/backup/cluster/save-groups.js";
 import { GroupState, RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";

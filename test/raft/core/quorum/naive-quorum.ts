@@ -1,7 +1,6 @@
 // Naive, counting implementations of the quorum rules, used as a reference for the fast ones.
 
-import type { AckedIndex, CommittedIndex } from "../../../../src/raft/core/quorum/majority.js";
-import type { VoteResult } from "../../../../src/raft/core/quorum/vote-result.js";
+import type { AckedIndex, CommittedIndex, VoteResult } from "../../../../src/raft/core/quorum/majority.js";
 import { maxOf } from "../../../../src/raft/core/types.js";
 
 const INFINITE = 0xffff_ffff_ffff_ffffn;

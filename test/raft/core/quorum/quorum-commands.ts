@@ -2,13 +2,13 @@
 // difference is printed.
 
 import { JointConfig } from "../../../../src/raft/core/quorum/joint.js";
+import type { VoteResult } from "../../../../src/raft/core/quorum/majority.js";
 import {
   type AckedIndex,
   type CommittedIndex,
   INFINITE_INDEX,
   MajorityConfig,
 } from "../../../../src/raft/core/quorum/majority.js";
-import type { VoteResult } from "../../../../src/raft/core/quorum/vote-result.js";
 import { minOf, type NodeId } from "../../../../src/raft/core/types.js";
 import type { DatadrivenCase } from "../../../../src/web/playground/story/cases.js";
 import { naiveCommittedIndex } from "./naive-quorum.js";

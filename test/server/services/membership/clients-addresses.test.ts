@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { RaftMetricsService } from "../../../../src/gen/raftnode/metrics_pb.js";
 import { newConfState } from "../../../../src/raft/core/messages.js";
 import { membershipOf } from "../../../../src/raft/runtime/membership/membership.js";
-import { ClientsAddresses } from "../../../../src/server/services/membership/clients-addresses.js";
+import { ClientsAddresses } from "../../../../src/server/group/group-context.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 
 function members(...voters: bigint[]) {

@@ -10,7 +10,7 @@ import {
   RaftMetricsService,
 } from "../../../../src/gen/raftnode/metrics_pb.js";
 import { requireReachable } from "../../../../src/server/services/membership/reachability.js";
-import { clusterReport } from "../../../../src/server/services/monitoring/cluster-report.js";
+import { clusterReport } from "../../../../src/server/services/monitoring/metrics-service.js";
 import { queryOptions } from "../../../../src/server/services/query-peer.js";
 import { nodeStatus } from "../../../support/node-status.js";
 import { contextOf } from "../fakes.js";
