@@ -44,7 +44,8 @@ export class NetChanges {
         continue;
       }
       const items = contentsOf(object, kind);
-      if (kind === "array" || kind === "set") for (const [at, item] of items.entries()) add(seed, at, item);
+      if (kind === "array" || kind === "set")
+        for (let at = 0; at < items.length; at += 1) add(seed, at, items[at]);
       else for (let at = 0; at < items.length; at += 2) add(seed, items[at], items[at + 1]);
     }
     return sum;
@@ -67,6 +68,8 @@ function hashOf(value: unknown, seed: number): number {
 }
 
 function hashOfPrimitive(value: unknown, seed: number): number {
+  // Most numbers are small integers, which need no text.
+  if (typeof value === "number" && value === (value | 0)) return hash32("", hash32("", seed + 3) ^ value);
   if (typeof value === "string")
     return value.length > MAX_HASHED_CHARS ? hash32("long", seed + value.length) : hash32(value, seed);
   return hash32(isObject(value) ? "" : String(value), seed + (typeof value === "bigint" ? 1 : 2));
