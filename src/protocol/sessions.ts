@@ -47,7 +47,7 @@ export interface SessionLimits {
 }
 
 /** A `new` write is to be applied, and a `known` one has been. For an `expired` one, that can no longer be determined. */
-export type Admission<Result> =
+export type SessionVerdict<Result> =
   | { readonly kind: "new" }
   | { readonly kind: "known"; readonly result: Result }
   | { readonly kind: "expired" };
@@ -107,7 +107,7 @@ export class Sessions<Result extends { readonly length: number }> {
     this.#forgottenRevision = forgottenRevision;
   }
 
-  admit(id: WriteId): Admission<Result> {
+  admit(id: WriteId): SessionVerdict<Result> {
     const session = this.#sessions.get(id.session);
     // A write that began after `forgottenRevision` cannot have been recorded in a forgotten session.
     if (session === undefined) return id.knownRevision < this.#forgottenRevision ? EXPIRED : NEW;

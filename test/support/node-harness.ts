@@ -9,7 +9,7 @@ import { isMember } from "../../src/raft/runtime/membership/membership.js";
 import type { RaftNodeErrorCode } from "../../src/raft/runtime/outcomes.js";
 import type { StateContents } from "../../src/raft/runtime/ports/state-machine.js";
 import { RaftNode } from "../../src/raft/runtime/raft-node.js";
-import type { RuntimeOptions } from "../../src/raft/runtime/runtime-options.js";
+import type { InternalOptions } from "../../src/raft/runtime/internal-options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { MemoryNetwork } from "../../src/testing/memory-network.js";
 import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
@@ -24,7 +24,7 @@ export const ELECTION_MS = 10 * TICK_MS;
 
 export type TestOptions = Partial<
   Pick<
-    RuntimeOptions,
+    InternalOptions,
     | "limits"
     | "compaction"
     | "raft"

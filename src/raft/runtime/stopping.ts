@@ -9,7 +9,7 @@ import type { NodeContext } from "./node-context.js";
 import type { RaftNodeOptions } from "./options.js";
 import type { Requests } from "./requests/requests.js";
 import { canTakeOver, mostUpToDate, type TransferContext, transferLeadership } from "./requests/transfer.js";
-import type { NodeSettings } from "./settings.js";
+import type { NodeSettings } from "./resolve-options.js";
 import type { Snapshotting } from "./snapshots/snapshotting.js";
 import type { NodeState } from "./status/status.js";
 

@@ -6,7 +6,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM, memberIds } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
-import type { RuntimeOptions } from "../runtime-options.js";
+import type { InternalOptions } from "../internal-options.js";
 
 export class FirstElection {
   /** The members that have not reported yet. Only the candidate tracks them. */
@@ -15,7 +15,7 @@ export class FirstElection {
   constructor(
     private readonly node: RawNode,
     private readonly peers: Pick<Peers, "membership">,
-    private readonly preferredLeader: RuntimeOptions["preferredLeader"],
+    private readonly preferredLeader: InternalOptions["preferredLeader"],
   ) {}
 
   /** All members choose the same voter, so that the vote does not split. */

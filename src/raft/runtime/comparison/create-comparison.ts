@@ -2,7 +2,7 @@
 
 import type { NodeContext } from "../node-context.js";
 import { completeComparison, type RaftNodeOptions } from "../options.js";
-import type { NodeSettings } from "../settings.js";
+import type { NodeSettings } from "../resolve-options.js";
 import { Comparison, type ComparisonParts } from "./comparison.js";
 import { Standing, type StandingContext } from "./standing.js";
 

@@ -5,7 +5,7 @@
 import type { RaftLog } from "../../core/log/raft-log.js";
 import { type LogIndex, maxOf, minOf } from "../../core/types.js";
 import type { Peers } from "../membership/peers.js";
-import type { NodeSettings } from "../settings.js";
+import type { NodeSettings } from "../resolve-options.js";
 
 /** A node lags if entries wait for this share of an election timeout. Another node would be elected sooner. */
 const LAG_SHARE = 0.5;

@@ -3,7 +3,7 @@
 
 import type { RaftLog } from "../../core/log/raft-log.js";
 import type { LogIndex } from "../../core/types.js";
-import type { NodeSettings } from "../settings.js";
+import type { NodeSettings } from "../resolve-options.js";
 
 /** With equal disks, a write takes at most twice as long as the commit, because it may have to wait for the flush in flight. */
 const LAG_FACTOR = 4;

@@ -10,7 +10,7 @@ import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { PeerLiveness } from "../ports/transport.js";
 import type { Reads } from "../requests/reads.js";
-import type { NodeSettings } from "../settings.js";
+import type { NodeSettings } from "../resolve-options.js";
 import type { Impairment, Operation } from "../status/impairment.js";
 import type { Stuck } from "../status/status.js";
 import type { ApplyLag } from "./apply-lag.js";

@@ -4,7 +4,7 @@ import type { Cancel } from "../../../util/clock.js";
 import type { NodeContext } from "../node-context.js";
 import type { SpaceState } from "../ports/log.js";
 import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
-import type { RuntimeOptions } from "../runtime-options.js";
+import type { InternalOptions } from "../internal-options.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
 import type { EventHub } from "../status/events.js";
 
@@ -13,7 +13,7 @@ const COMPACT_STATE_EVERY_MS = 60_000;
 
 export interface SpaceContext extends Pick<NodeContext, "clock" | "logger"> {
   readonly events: Pick<EventHub, "emit">;
-  readonly options: Pick<RuntimeOptions, "log" | "stateMachine">;
+  readonly options: Pick<InternalOptions, "log" | "stateMachine">;
 }
 
 export interface SpaceMonitorParts {

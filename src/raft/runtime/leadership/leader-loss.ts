@@ -17,8 +17,8 @@ import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
 import type { MessageHooks } from "../message-hooks.js";
 import { isLeaderMessage } from "../message-kinds.js";
 import type { PeerLiveness, PeerTransport } from "../ports/transport.js";
-import type { RuntimeOptions } from "../runtime-options.js";
-import type { NodeSettings } from "../settings.js";
+import type { InternalOptions } from "../internal-options.js";
+import type { NodeSettings } from "../resolve-options.js";
 import type { ElectionGrace } from "./election-grace.js";
 
 /** A follower waits this multiple of the lease, to allow for clocks that run at different rates. */
@@ -33,7 +33,7 @@ export interface LeaderLossDetectorParts {
   /** Returns how much longer than usual a leader may be silent. */
   readonly graceMs: (leader: NodeId) => number;
   readonly liveness?: Pick<PeerLiveness, "isAlive"> | undefined;
-  /** See `RuntimeOptions.preferredLeader`. */
+  /** See `InternalOptions.preferredLeader`. */
   readonly preferredLeader?: ((candidates: readonly NodeId[]) => NodeId | undefined) | undefined;
   readonly electionTimeoutMs: number;
   /** How long a leader may serve reads by its lease; 0 without lease reads. */
@@ -41,7 +41,7 @@ export interface LeaderLossDetectorParts {
 }
 
 export function createLeaderLossDetector(
-  { options, settings }: { readonly options: RuntimeOptions; readonly settings: NodeSettings },
+  { options, settings }: { readonly options: InternalOptions; readonly settings: NodeSettings },
   node: RawNode,
   transport: Pick<PeerTransport, "isDown">,
   grace: Pick<ElectionGrace, "ms">,

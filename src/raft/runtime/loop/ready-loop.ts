@@ -18,12 +18,12 @@ import type { Receipts } from "../receipts/receipts.js";
 import type { Reads } from "../requests/reads.js";
 import { isSamePosition } from "../snapshots/snapshot-bodies.js";
 import type { SlownessMonitor } from "../status/slowness-monitor.js";
-import type { Outbox } from "./outbox.js";
+import type { PeerOutbox } from "./peer-outbox.js";
 
 export interface ReadyLoopParts {
   readonly node: RawNode;
   readonly log: DurableLog;
-  readonly outbox: Pick<Outbox, "sendPersisted" | "sendReady">;
+  readonly outbox: Pick<PeerOutbox, "sendPersisted" | "sendReady">;
   /** Makes the body of a snapshot that the core has accepted the latest one. */
   readonly installBody: (snapshot: Snapshot) => Promise<void>;
   readonly applier: Applier;

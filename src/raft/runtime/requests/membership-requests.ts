@@ -15,7 +15,7 @@ import {
 } from "../membership/membership-change.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
-import type { NodeSettings } from "../settings.js";
+import type { NodeSettings } from "../resolve-options.js";
 import { notLeader } from "./request-errors.js";
 import type { Requests } from "./requests.js";
 import { mostUpToDate, type TransferContext, transferLeadership } from "./transfer.js";

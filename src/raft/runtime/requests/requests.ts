@@ -7,7 +7,7 @@ import type { Call, CallOptions } from "../calls/calls.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
 import type { KeyedWrites } from "../receipts/keyed-writes.js";
-import type { NodeSettings } from "../settings.js";
+import type { NodeSettings } from "../resolve-options.js";
 import { ConfChanges } from "./conf-changes.js";
 import type { Evaluate } from "./evaluation.js";
 import { Proposals } from "./proposals.js";

@@ -6,7 +6,7 @@ import type { Message } from "../../../gen/eraftpb_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
 import type { PeerLiveness } from "../ports/transport.js";
-import type { RuntimeOptions } from "../runtime-options.js";
+import type { InternalOptions } from "../internal-options.js";
 import { encodeSleepRequest, READY, readAsleep, says } from "../signals.js";
 
 /**
@@ -23,7 +23,7 @@ export interface AgreementParts {
   readonly node: RawNode;
   readonly liveness: Pick<PeerLiveness, "isAlive">;
   readonly randomInt: (min: number, max: number) => number;
-  readonly preferredLeader?: RuntimeOptions["preferredLeader"];
+  readonly preferredLeader?: InternalOptions["preferredLeader"];
 }
 
 interface Round {

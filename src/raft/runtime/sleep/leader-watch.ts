@@ -14,7 +14,7 @@ import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
 import type { LeaderLossDetector } from "../leadership/leader-loss.js";
 import { BOOTSTRAP_TERM } from "../membership/membership.js";
 import type { PeerLiveness } from "../ports/transport.js";
-import type { RuntimeOptions } from "../runtime-options.js";
+import type { InternalOptions } from "../internal-options.js";
 
 export interface LeaderWatchParts extends LeaderSearchParts {
   readonly leaderLoss: Pick<LeaderLossDetector, "leaderLost" | "leaderResigned">;
@@ -77,7 +77,7 @@ export class LeaderWatch {
   }
 }
 
-interface LeaderSearchParts extends Pick<RuntimeOptions, "fastFirstElection" | "preferredLeader"> {
+interface LeaderSearchParts extends Pick<InternalOptions, "fastFirstElection" | "preferredLeader"> {
   readonly node: RawNode;
   readonly electionTimeoutMs: number;
   readonly liveness: Pick<PeerLiveness, "isAlive">;

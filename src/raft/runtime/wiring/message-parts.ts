@@ -17,7 +17,7 @@ import { createLeaderLossDetector, type LeaderLossDetector } from "../leadership
 import { CoreFeed } from "../loop/core-feed.js";
 import { Inbox } from "../loop/inbox.js";
 import { createMessageGate } from "../loop/message-gate.js";
-import { Outbox } from "../loop/outbox.js";
+import { PeerOutbox } from "../loop/peer-outbox.js";
 import { NodeInbox } from "../loop/peer-inbox.js";
 import { ReadyLoop } from "../loop/ready-loop.js";
 import type { Peers } from "../membership/peers.js";
@@ -26,8 +26,8 @@ import type { NodeContext } from "../node-context.js";
 import { maxTicksAtOnce } from "../options.js";
 import type { PeerTransport } from "../ports/transport.js";
 import type { Requests } from "../requests/requests.js";
-import type { RuntimeOptions } from "../runtime-options.js";
-import type { NodeSettings } from "../settings.js";
+import type { InternalOptions } from "../internal-options.js";
+import type { NodeSettings } from "../resolve-options.js";
 import { markApplied, markDeclinesLeadership, markLagging, markRestoring } from "../signals.js";
 import { Sleep, type SleepParts } from "../sleep/sleep.js";
 import { Ticker } from "../ticker.js";
@@ -39,7 +39,7 @@ export interface MessageParts {
   readonly ticker: Ticker;
   readonly inbox: Inbox;
   readonly transport: PeerTransport;
-  readonly outbox: Outbox;
+  readonly outbox: PeerOutbox;
   readonly forming: FormingGuard;
   readonly bootstrapGuard: BootstrapGuard;
   readonly forkGuard: ForkGuard;
@@ -67,7 +67,7 @@ export function createMessageParts(base: NodeBase, needs: Needs): MessageParts {
   let sleep: Sleep | undefined;
   // Create the transport before subscribing to anything: if it throws, the caller owns the log again.
   const { inbox, transport } = connect(base, state, () => sleep?.isAsleep === true);
-  const outbox: Outbox = new Outbox(base, {
+  const outbox: PeerOutbox = new PeerOutbox(base, {
     node,
     transport,
     hooks: () => hooks,
@@ -170,7 +170,7 @@ function createTicker(base: NodeBase, { health }: Monitors): Ticker {
   });
 }
 
-function createLoop(base: NodeBase, needs: Needs, outbox: Outbox, forming: FormingGuard): ReadyLoop {
+function createLoop(base: NodeBase, needs: Needs, outbox: PeerOutbox, forming: FormingGuard): ReadyLoop {
   const { requests, monitors, state } = needs;
   return new ReadyLoop(base, {
     node: base.node,
@@ -223,7 +223,7 @@ function createSleep(
 
 interface BootstrapContext extends Pick<NodeContext, "clock" | "logger"> {
   readonly options: Pick<
-    RuntimeOptions,
+    InternalOptions,
     "id" | "log" | "formsWithAllVoters" | "fastFirstElection" | "preferredLeader"
   >;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;

@@ -16,8 +16,8 @@ import type { NodeContext } from "../node-context.js";
 import type { PeerTransport } from "../ports/transport.js";
 import { type Evaluate, evaluateHookOf } from "../requests/evaluation.js";
 import { Requests } from "../requests/requests.js";
-import type { RuntimeOptions } from "../runtime-options.js";
-import type { NodeSettings } from "../settings.js";
+import type { InternalOptions } from "../internal-options.js";
+import type { NodeSettings } from "../resolve-options.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
 import { createMessageParts, type MessageParts } from "./message-parts.js";
 import { createMonitors, type Monitors } from "./monitors.js";
@@ -34,7 +34,7 @@ export interface Parts {
   readonly spaceMonitor: SpaceMonitor;
 }
 
-export function createParts(options: RuntimeOptions, membership: Membership, owner: NodeOwner): Parts {
+export function createParts(options: InternalOptions, membership: Membership, owner: NodeOwner): Parts {
   const storage = coreStorage(options, {
     isQuarantined: () => standing.isQuarantined,
     provide: (requestIndex, to) => state.snapshotting.provide(requestIndex, to),
@@ -80,7 +80,7 @@ export function createParts(options: RuntimeOptions, membership: Membership, own
 }
 
 interface RequestsContext extends NodeContext {
-  readonly options: Pick<RuntimeOptions, "id" | "stateMachine" | "keyedWrites">;
+  readonly options: Pick<InternalOptions, "id" | "stateMachine" | "keyedWrites">;
   readonly settings: NodeSettings;
   readonly peers: Pick<Peers, "membership">;
   readonly commit: LogIndex;
@@ -121,7 +121,7 @@ interface SnapshotSource extends Pick<Snapshotting, "provide"> {
 
 /** The storage that the core reads. It is the log, except for snapshots, which are created on demand. */
 function coreStorage(
-  { log: { storage }, applyGuard }: Pick<RuntimeOptions, "log" | "applyGuard">,
+  { log: { storage }, applyGuard }: Pick<InternalOptions, "log" | "applyGuard">,
   source: SnapshotSource,
 ): Storage {
   return {

@@ -14,7 +14,7 @@ import { completeCompaction } from "../options.js";
 import type { PeerTransport } from "../ports/transport.js";
 import type { Receipts } from "../receipts/receipts.js";
 import type { Requests } from "../requests/requests.js";
-import type { RuntimeOptions } from "../runtime-options.js";
+import type { InternalOptions } from "../internal-options.js";
 import type { CompactionOptions } from "../snapshots/compaction-options.js";
 import { IndexJump } from "../snapshots/index-jump.js";
 import { openBody, restoreFrom } from "../snapshots/snapshot-bodies.js";
@@ -98,7 +98,7 @@ function receiptsOf(base: NodeBase): Pick<Receipts, "import"> | undefined {
 
 interface SnapshottingContext extends NodeContext {
   readonly options: Pick<
-    RuntimeOptions,
+    InternalOptions,
     "log" | "stateMachine" | "snapshots" | "compaction" | "groupCount" | "keyedWrites"
   >;
   readonly peers: Pick<Peers, "membership" | "isActive" | "silentMs">;

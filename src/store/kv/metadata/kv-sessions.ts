@@ -11,7 +11,7 @@ import {
 } from "../../../gen/records/store_pb.js";
 import {
   type Session,
-  type Admission as SessionAdmission,
+  type SessionVerdict,
   type SessionLimits,
   Sessions,
   type WriteId as SessionWriteId,
@@ -40,7 +40,7 @@ const LIMITS: SessionLimits = {
 };
 
 /** A `reused` id belongs to another write. */
-export type Admission = SessionAdmission<Uint8Array> | { readonly kind: "reused" };
+export type WriteVerdict = SessionVerdict<Uint8Array> | { readonly kind: "reused" };
 
 interface KeptResult {
   readonly result: Uint8Array;
@@ -94,7 +94,7 @@ export class KvSessions {
   }
 
   /** @param requestChecksum is compared if the first write with this id has recorded one */
-  admit(id: WriteId, requestChecksum?: number): Admission {
+  admit(id: WriteId, requestChecksum?: number): WriteVerdict {
     const admission = this.#sessions.admit(namedId(id));
     if (admission.kind !== "known") return admission;
     const { result, requestChecksum: first = requestChecksum } = admission.result;

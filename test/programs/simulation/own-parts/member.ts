@@ -8,7 +8,7 @@ import type { KnownResult } from "../../../../src/raft/runtime/ports/receipts.js
 import { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import type { KeyedWrites } from "../../../../src/raft/runtime/receipts/keyed-writes.js";
 import { Receipts } from "../../../../src/raft/runtime/receipts/receipts.js";
-import type { RuntimeOptions } from "../../../../src/raft/runtime/runtime-options.js";
+import type { InternalOptions } from "../../../../src/raft/runtime/internal-options.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import type { Logger } from "../../../../src/util/logger.js";
 import { MachineLiveness } from "../network/process-liveness.js";
@@ -155,7 +155,7 @@ export class Member {
     });
   }
 
-  #settings(run: Run): Omit<RuntimeOptions, "log" | "stateMachine" | "snapshots" | "transport"> {
+  #settings(run: Run): Omit<InternalOptions, "log" | "stateMachine" | "snapshots" | "transport"> {
     const { random, clock } = run;
     const keepEntries = random.int(0, 6);
     const snapshots = this.#stateDisk.kind === "memory" || random.chance(0.3) ? "always" : "onDemand";

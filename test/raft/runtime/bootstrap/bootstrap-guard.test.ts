@@ -7,7 +7,7 @@ import type { MembershipRecord } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState } from "../../../../src/raft/core/messages.js";
 import { bootstrapIdOf } from "../../../../src/raft/runtime/bootstrap/bootstrap-id.js";
 import { BootstrapMismatch } from "../../../../src/raft/runtime/errors.js";
-import type { RuntimeOptions } from "../../../../src/raft/runtime/runtime-options.js";
+import type { InternalOptions } from "../../../../src/raft/runtime/internal-options.js";
 import {
   bootstrapMembership,
   ELECTION_MS,
@@ -19,7 +19,7 @@ import { bytesOf } from "../../../support/node-machine.js";
 
 const ALL = [1n, 2n, 3n];
 
-type Options = TestOptions & Pick<RuntimeOptions, "formsWithAllVoters">;
+type Options = TestOptions & Pick<InternalOptions, "formsWithAllVoters">;
 
 interface Bootstrap {
   readonly voters?: readonly bigint[];

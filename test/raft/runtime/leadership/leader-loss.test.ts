@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { KvService } from "../../../../src/gen/raftnode/kv_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
-import type { RuntimeOptions } from "../../../../src/raft/runtime/runtime-options.js";
+import type { InternalOptions } from "../../../../src/raft/runtime/internal-options.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import {
@@ -18,7 +18,7 @@ import {
 } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
 
-type Options = TestOptions & Pick<RuntimeOptions, "fastFailover" | "preferredLeader">;
+type Options = TestOptions & Pick<InternalOptions, "fastFailover" | "preferredLeader">;
 
 interface Scene {
   readonly group: Group;

@@ -8,7 +8,7 @@ import type { Config } from "../core/config.js";
 import { maxOf, minOf } from "../core/types.js";
 import { DEFAULT_LOGGER } from "../shared/default-logger.js";
 import { completeLimits, completeTickInterval, leaseMs, type NodeLimits, raftConfig } from "./options.js";
-import type { RuntimeOptions } from "./runtime-options.js";
+import type { InternalOptions } from "./internal-options.js";
 import { safeLogger } from "./safe-logger.js";
 
 export interface NodeSettings {
@@ -22,11 +22,11 @@ export interface NodeSettings {
   readonly electionTimeoutMs: number;
   /** How long after the start of a confirmed round no other node can lead. 0 without lease reads. */
   readonly leaseMs: number;
-  readonly traceProposal?: RuntimeOptions["traceProposal"];
+  readonly traceProposal?: InternalOptions["traceProposal"];
 }
 
 /** @throws RaftNodeError `invalidArgument` naming the option. */
-export function resolveOptions(options: RuntimeOptions): NodeSettings {
+export function resolveOptions(options: InternalOptions): NodeSettings {
   const { log, stateMachine, clock = systemClock, randomInt = cryptoRandomInt } = options;
   const limits = completeLimits(options.limits);
   const tickIntervalMs = completeTickInterval(options.tickIntervalMs);

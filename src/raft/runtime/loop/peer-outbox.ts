@@ -25,7 +25,7 @@ export interface PeerOutboxParts {
   readonly isAwaited: () => boolean;
 }
 
-export class Outbox implements MessageHooks {
+export class PeerOutbox implements MessageHooks {
   readonly #acknowledgements = new Acknowledgements();
   // Only leaders need the next two, so they are created when this node first leads.
   #notices: CommitNotices | undefined;

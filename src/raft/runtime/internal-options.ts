@@ -9,7 +9,7 @@ import type { KeyedWrites } from "./receipts/keyed-writes.js";
 import type { AdvertisedAddress } from "./status/own-address.js";
 import type { TraceProposal } from "./tracing.js";
 
-export interface RuntimeOptions extends RaftNodeOptions {
+export interface InternalOptions extends RaftNodeOptions {
   readonly stateMachine: HookedMachine;
   /** Holds back entries that kill the process. Default: every committed entry is applied. */
   readonly applyGuard?: ApplyGuard | undefined;
