@@ -10,10 +10,10 @@ import type { LogIndex } from "../raft/core/types.js";
 import { bootstrapRecord, type InitialMember } from "../raft/runtime/bootstrap/initialize.js";
 import { NO_MEMBERSHIP, toRecord } from "../raft/runtime/membership/membership.js";
 import type { DurableLog, LogWrite } from "../raft/runtime/ports/log.js";
+import type { ReceiptStore } from "../raft/runtime/ports/receipts.js";
 import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";
 import type { Clock } from "../util/clock.js";
 import { systemClock } from "../util/system-clock.js";
-import { MemoryReceipts } from "./memory-receipts.js";
 
 /** The options of `MemoryLog`. */
 export interface MemoryLogOptions {
@@ -200,4 +200,60 @@ function copyOf({ storage: from, ...rest }: Contents): Contents {
   storage.setHardState(hardState);
   storage.setConfState(confState);
   return { ...rest, storage };
+}
+
+interface StoredPage {
+  readonly table: number;
+  readonly position: number;
+  readonly page: Buffer;
+}
+
+/** The receipts of idempotency keys in a `MemoryLog`. As on disk, their changes become durable with the log's next write. */
+export class MemoryReceipts implements ReceiptStore {
+  /** A table's pages are put in order. It is replaced at each change, so that a copy can share it. */
+  #pages: readonly StoredPage[];
+  #changes: (() => void)[] = [];
+
+  /** @param earlier the receipts whose durable pages these begin with */
+  constructor(
+    readonly flush: () => Promise<void>,
+    earlier?: MemoryReceipts,
+  ) {
+    this.#pages = earlier === undefined ? [] : earlier.#pages;
+  }
+
+  seek(table: number, from: number): Buffer | undefined {
+    return this.#pages.find((each) => each.table === table && each.position >= from)?.page;
+  }
+
+  put(table: number, position: number, page: Buffer): Promise<void> {
+    this.discard(table, position);
+    return new Promise((resolve) => {
+      this.#changes.push(() => {
+        this.#pages = [...this.#pages, { table, position, page }];
+        resolve();
+      });
+    });
+  }
+
+  discard(table: number, position: number): void {
+    this.#changes.push(() => {
+      this.#pages = this.#pages.filter((each) => each.table !== table || each.position !== position);
+    });
+  }
+
+  clear(): void {
+    this.#changes.push(() => {
+      this.#pages = [];
+    });
+  }
+
+  /** Returns a function that makes the changes so far durable. */
+  takeChanges(): () => void {
+    const changes = this.#changes;
+    this.#changes = [];
+    return () => {
+      for (const change of changes) change();
+    };
+  }
 }

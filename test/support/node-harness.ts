@@ -5,11 +5,11 @@ import { type MembershipRecord, MembershipRecordSchema } from "../../src/gen/rec
 import { newConfState } from "../../src/raft/core/messages.js";
 import type { NodeId } from "../../src/raft/core/types.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
+import type { InternalOptions } from "../../src/raft/runtime/internal-options.js";
 import { isMember } from "../../src/raft/runtime/membership/membership.js";
 import type { RaftNodeErrorCode } from "../../src/raft/runtime/outcomes.js";
 import type { StateContents } from "../../src/raft/runtime/ports/state-machine.js";
 import { RaftNode } from "../../src/raft/runtime/raft-node.js";
-import type { InternalOptions } from "../../src/raft/runtime/internal-options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { MemoryNetwork } from "../../src/testing/memory-network.js";
 import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";

@@ -1,15 +1,23 @@
 // The engine that replicates commands. Every replica runs each handler, so the log also says which version of the machine and which
 // format of the library apply to an entry.
 
-import { WrongRelease } from "../../protocol/apply-errors.js";
+import { types } from "node:util";
+import { RuntimeLimitExceeded, WrongRelease } from "../../protocol/apply-errors.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Command, CommandFormats } from "../../raft/runtime/ports/state-machine.js";
 import { Lane } from "../../util/lane.js";
+import type { Logger } from "../../util/logger.js";
+import { messageOf } from "../../util/thrown.js";
 import { runInSlices, type Work } from "../../util/work.js";
 import { makesDatabase, notYetDatabase } from "../engine/requests/proposals.js";
 import type { Engine, EngineContext, EngineStatus } from "../engine-port.js";
+import { MAX_MESSAGE_LENGTH } from "../errors.js";
 import { hasFeature, isDatabaseFormat, isSupportedFormat, machineVersionName } from "../formats.js";
+import { Budget, MAX_RESULT_LENGTH } from "../handlers/budget.js";
+import { describeThrown, reportFailure } from "../handlers/handler-failure.js";
+import { runReplicated } from "../handlers/invalid-key.js";
+import { runHandler } from "../handlers/run-handler.js";
 import {
   type CommandEntry,
   decodeEntry,
@@ -19,17 +27,24 @@ import {
   Outcome,
   type SetupEntry,
 } from "../ledger/entry-format.js";
-import type { Machine } from "../machine.js";
+import type { CompiledCommand, Machine } from "../machine.js";
 import type { Snapshot } from "../program/program-record.js";
 import { otherStorage, requireProgramFor } from "../program/required-program.js";
+import { encodeValue } from "../protocol/values/plain-data.js";
 import type { NodeLink } from "../sending/command-request.js";
 import { EngineBinding } from "../sending/engine-binding.js";
 import type { StateBackend } from "../state/backend.js";
 import { CommandSubmitter } from "./command-submitter.js";
-import { execute } from "./execute.js";
 import { Migrator } from "./migration/migrator.js";
 import { ReplayCheck } from "./replay-check.js";
 import { VersionedState } from "./versioned-state.js";
+
+/** V8 marks these errors only by their messages. */
+const MESSAGES: ReadonlySet<string> = new Set([
+  "Maximum call stack size exceeded",
+  "Array buffer allocation failed",
+]);
+const MAX_CAUSES = 8;
 
 export class CommandEngine implements Engine, EngineStatus {
   readonly status: EngineStatus = this;
@@ -245,4 +260,62 @@ export class CommandEngine implements Engine, EngineStatus {
     const { ledger, initial } = this.backend;
     return ledger.isBlank && (setup.length === 0) !== (initial === undefined);
   }
+}
+
+/**
+ * Runs one logged command atomically, with the rules of the format that the log has enabled.
+ * Returns the outcome. An exception fails only its command, because input can provoke one.
+ * @throws RuntimeLimitExceeded if other replicas may not have met the exception
+ */
+function execute(
+  backend: StateBackend<unknown>,
+  command: CompiledCommand,
+  payload: Buffer,
+  index: LogIndex,
+  logger: Logger,
+): string {
+  const { name } = command;
+  const { nowMs: now, version, format } = backend.ledger;
+  const isBounded = hasFeature(format, "boundedOutcomes");
+  try {
+    const input = command.input.decode(payload, hasFeature(format, "orderedInput"));
+    const state = backend.begin(hasFeature(format, "commandBudget") ? new Budget() : Budget.UNLIMITED);
+    const outcome = runHandler(
+      (context) => runReplicated(() => command.apply(state, input, context)),
+      { now, index, version },
+      {
+        encode: (result) => encodeValue(result, isBounded ? { maxLength: MAX_RESULT_LENGTH } : {}),
+        // The details may be a part of the state, and show it without the handler's changes.
+        onRejection: () => backend.rollback(),
+      },
+    );
+    if (outcome[0] === Outcome.applied) backend.commit();
+    return outcome;
+  } catch (thrown) {
+    backend.rollback();
+    const limit = runtimeLimitIn(thrown);
+    if (limit !== undefined)
+      throw new RuntimeLimitExceeded(index, name, limit, !hasFeature(format, "runtimeLimits"));
+    const message = reportFailure(logger, { command: name, index }, thrown);
+    // The ledger of format 1 stores the message, so a replay must produce the same text.
+    return (
+      Outcome.failed + (isBounded ? message.slice(0, MAX_MESSAGE_LENGTH) : describeThrown(thrown, messageOf))
+    );
+  } finally {
+    backend.end?.();
+  }
+}
+
+/**
+ * Recognises exceptions that depend on the process instead of the command. Stack frames shrink when a function is optimized, and free
+ * memory differs between machines, so the same command can fail on one replica and succeed on another. Returns the runtime's error if it
+ * was thrown, or is among the causes of what a handler has thrown instead.
+ */
+function runtimeLimitIn(thrown: unknown): Error | undefined {
+  let error = thrown;
+  for (let depth = 0; depth < MAX_CAUSES && types.isNativeError(error); depth += 1) {
+    if (error.name === "RangeError" && MESSAGES.has(error.message)) return error;
+    error = error.cause;
+  }
+  return undefined;
 }

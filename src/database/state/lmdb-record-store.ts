@@ -19,8 +19,8 @@ import { systemClock } from "../../util/system-clock.js";
 import { mapInSlices, runInTurns } from "../../util/work.js";
 import { type RecordChange, type StateRecord, weightOf } from "../records.js";
 import type { PinnedRecords } from "./backend.js";
-import { type FilePin, MovingPin } from "./moving-pin.js";
-import { MACHINE_FILE, type RecordBatches, type RecordStore } from "./record-store.js";
+import { BufferedRecords } from "./buffered-records.js";
+import { MACHINE_FILE, type RecordBatches, type RecordSource, type RecordStore } from "./record-store.js";
 
 const INCOMING_PREFIX = "incoming";
 const FILE_FORMAT = 1;
@@ -32,6 +32,11 @@ const LMDB_OPTIONS = { mapSize: 64 * MIB, encoder: BORROWING_ENCODER };
 const REBUILD_BATCH_BYTES = MIB;
 /** A rebuild must leave this much disk space for the log. */
 const FREE_SPACE_MARGIN_BYTES = 64 * MIB;
+/** With this much memory in earlier values, the pin stays where it is, and the file grows instead. */
+const MAX_EARLIER_BYTES = 32 * 1024 * 1024;
+/** It also stays after this many new keys. The reader skips adjacent ones in one step, which blocks the event loop. */
+const MAX_NEW_KEYS = 50_000;
+const PAGE_WEIGHT = 16 * 1024;
 
 interface About {
   readonly format: number;
@@ -258,4 +263,88 @@ function unseal(path: string, key: RowKey, stored: Uint8Array): string {
   const length = verifiedLength(path, key, stored);
   const bytes = Buffer.isBuffer(stored) ? stored : Buffer.from(stored.buffer, stored.byteOffset, length);
   return bytes.toString("utf8", 0, length);
+}
+
+interface PinnedFile {
+  /** Reads the latest value. */
+  get(key: string): string | undefined;
+  pin(): FilePin;
+}
+
+export interface FilePin {
+  /** Yields the pinned records from this key on. */
+  read(start: string): Iterator<StateRecord, void>;
+  release(): void;
+}
+
+/**
+ * The records of a file as they were at one moment, for a snapshot or a comparison. LMDB reuses no page while a pin is held, so the file
+ * would grow with every write. This pin therefore moves forward after each write, and keeps the earlier values of the changed records
+ * that it has yet to read.
+ */
+export class MovingPin {
+  readonly records: PinnedRecords["records"] = this.#read();
+  /** The earlier values, laid over the records of the current pin. */
+  readonly #earlier = new BufferedRecords<RecordSource>({
+    get: (key) => this.file.get(key),
+    scan: ({ start }) => this.#readPage(start),
+  });
+  readonly #newKeys = new Set<string>();
+  #pin: FilePin;
+  /** Continues at the key `start` of the current pin. */
+  #cursor: { readonly start: string; readonly records: Iterator<StateRecord, void> } | undefined;
+
+  /** @param position the lowest key that is still needed */
+  constructor(
+    private readonly file: PinnedFile,
+    private position: string,
+  ) {
+    this.#pin = file.pin();
+  }
+
+  /** Must be called for each key of a write, before the write begins. */
+  willChange(key: string): void {
+    if (key < this.position || this.#isFull) return;
+    const value = this.#earlier.get(key);
+    if (value === undefined) this.#newKeys.add(key);
+    this.#earlier.set(key, value);
+  }
+
+  /** Must be called when that write is complete. */
+  written(): void {
+    if (this.#isFull) return;
+    const previous = this.#pin;
+    this.#pin = this.file.pin();
+    this.#cursor = undefined;
+    previous.release();
+  }
+
+  release(): void {
+    this.#pin.release();
+  }
+
+  get #isFull(): boolean {
+    return this.#earlier.pendingBytes >= MAX_EARLIER_BYTES || this.#newKeys.size >= MAX_NEW_KEYS;
+  }
+
+  *#read(): Generator<StateRecord> {
+    for (const record of this.#earlier.range({ start: this.position, end: undefined })) {
+      this.position = record[0];
+      yield record;
+    }
+  }
+
+  #readPage(start: string): StateRecord[] {
+    const records = this.#cursor?.start === start ? this.#cursor.records : this.#pin.read(start);
+    const page: StateRecord[] = [];
+    for (let weight = 0; weight < PAGE_WEIGHT;) {
+      const { done, value: record } = records.next();
+      if (done === true) break;
+      page.push(record);
+      weight += weightOf(record);
+    }
+    const last = page.at(-1);
+    this.#cursor = last && { start: `${last[0]}\0`, records };
+    return page;
+  }
 }

@@ -7,8 +7,8 @@ import { systemClock } from "../../util/system-clock.js";
 import type { Config } from "../core/config.js";
 import { maxOf, minOf } from "../core/types.js";
 import { DEFAULT_LOGGER } from "../shared/default-logger.js";
-import { completeLimits, completeTickInterval, leaseMs, type NodeLimits, raftConfig } from "./options.js";
 import type { InternalOptions } from "./internal-options.js";
+import { completeLimits, completeTickInterval, leaseMs, type NodeLimits, raftConfig } from "./options.js";
 import { safeLogger } from "./safe-logger.js";
 
 export interface NodeSettings {

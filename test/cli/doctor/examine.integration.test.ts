@@ -2,7 +2,7 @@
 
 import { describe, expect, test } from "vitest";
 import { ok, passing, problem, warning } from "../../../src/admin/diagnosis/finding.js";
-import { examine } from "../../../src/cli/doctor/examine.js";
+import { examine } from "../../../src/cli/commands/doctor.js";
 import { CommandError, ExitStatus } from "../../../src/cli/exit-status.js";
 import { remedy } from "../../../src/raft/remedies/remedy.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";

@@ -15,9 +15,8 @@ import {
 import type { StateRecord } from "../../../src/database/records.js";
 import { BufferedRecords } from "../../../src/database/state/buffered-records.js";
 import { DurableBackend } from "../../../src/database/state/durable-backend.js";
-import { LmdbRecordStore } from "../../../src/database/state/lmdb-record-store.js";
+import { type FilePin, LmdbRecordStore, MovingPin } from "../../../src/database/state/lmdb-record-store.js";
 import { MemoryRecordStore } from "../../../src/database/state/memory-record-store.js";
-import { type FilePin, MovingPin } from "../../../src/database/state/moving-pin.js";
 import type { KeyPart } from "../../../src/database/tables/table-keys.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { rowChecksum } from "../../../src/raft/storage/state/row-checksum.js";

@@ -30,12 +30,13 @@ import { unreadableBackup } from "../backup-error.js";
 import type { BackupProgress } from "../state-format.js";
 import type { BoltFile } from "./bolt-file.js";
 import { type IndexedKeys, indexKeys, isOversized, readVersion } from "./etcd-keys.js";
-import { Findings, quoted, type Report } from "./findings.js";
 import type { KeyIndex } from "./key-index.js";
 
 /** Passwords are checked one at a time. At this cost, one check already takes seconds. */
 const MAX_BCRYPT_COST = 15;
 const MAX_BYTES = MAX_AUTH_BYTES - LOGIN_KEYS_BYTES;
+const MAX_LISTED = 100;
+const MAX_NAME_BYTES = 80;
 
 /** Describes a snapshot that etcd wrote, and what a restore does not carry over. */
 export interface EtcdSnapshotDetails {
@@ -267,4 +268,35 @@ function passwordOf({ name, password, options }: StoredUser, { obstacles, notes 
     );
   }
   return hash;
+}
+
+/** Collects what an operator must know about an etcd snapshot. A file may have millions of findings, so the lists are limited. */
+class Findings {
+  readonly #listed: string[] = [];
+  #count = 0;
+
+  add(finding: string): void {
+    this.#count += 1;
+    if (this.#count <= MAX_LISTED) this.#listed.push(finding);
+  }
+
+  list(): readonly string[] {
+    const more = this.#count - this.#listed.length;
+    return more === 0 ? this.#listed : [...this.#listed, `and ${more} more`];
+  }
+}
+
+interface Report {
+  /** Data that the store cannot hold, and that prevents a restore. */
+  readonly obstacles: Findings;
+  /** Things that a restore leaves behind, or that behave differently afterwards. */
+  readonly notes: Findings;
+}
+
+/** Quotes a key or name, shortened and without control characters. */
+function quoted(name: Uint8Array | string): string {
+  const bytes = Buffer.from(name);
+  return JSON.stringify(
+    bytes.toString("utf8", 0, MAX_NAME_BYTES) + (bytes.length > MAX_NAME_BYTES ? "..." : ""),
+  );
 }

@@ -2,7 +2,8 @@
 // does, so a remote call has the same guarantees.
 
 import { hash } from "node:crypto";
-import type { MessageInitShape } from "@bufbuild/protobuf";
+import { type MessageInitShape, toJson } from "@bufbuild/protobuf";
+import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import { ConnectError, type ConnectRouter, type HandlerContext } from "@connectrpc/connect";
 import { ReadConsistency, type WriteId } from "../../../gen/raftnode/common_pb.js";
 import {
@@ -22,12 +23,15 @@ import type { StateReadOptions } from "../../../raft/routing/local-client.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import { responseMemoryOf } from "../../../rpc/memory/reservation.js";
+import { EXPECTED_CLUSTER_HEADER } from "../../../rpc/wire/headers.js";
 import { lazyContextOf } from "../../../server/services/leader/lazy-call-context.js";
 import type { LeaderCalls } from "../../../server/services/leader/leader-calls.js";
 import { explainAbort } from "../../../server/services/leader/rpc-request.js";
 import type { Clock } from "../../../util/clock.js";
+import { parseJson } from "../../../util/json.js";
 import { MAX_RESULT_LENGTH } from "../../handlers/budget.js";
 import { SESSION_ID_BYTES } from "../../ledger/entry-format.js";
+import { fingerprintOfBytes, fingerprintOfInput, joinHalves } from "../../ledger/fingerprint.js";
 import type { Ledger } from "../../ledger/ledger.js";
 import { encodeValue } from "../../protocol/values/plain-data.js";
 import type { ReplicaHandle } from "../../replica/replica-handle.js";
@@ -39,7 +43,7 @@ import {
   SessionExpired,
 } from "../../sending/client-id.js";
 import { DECODED_INPUT, type DecodedInput, type OptionsWithInput } from "../../sending/decoded-input.js";
-import { Authorizer, type AuthorizingReplica } from "./authorizer.js";
+import { type AllowedCall, Authorizer, type AuthorizingReplica, tokenIn } from "./authorizer.js";
 import { ExposedFeeds, type FeedSource } from "./exposed-feed.js";
 import { ExposedLeases } from "./exposed-leases.js";
 import { ExposedViews, type ViewingReplica } from "./exposed-views.js";
@@ -56,8 +60,16 @@ import {
   toValueInTurn,
   withIssues,
 } from "./remote-output.js";
-import { fingerprintOfRequest } from "./request-fingerprint.js";
 import { unknownFieldError } from "./unknown-fields.js";
+
+/** They differ between the attempts of one call, and do not identify a caller. */
+const HEADERS_OF_ATTEMPT = new Set([
+  "connect-timeout-ms",
+  "grpc-timeout",
+  "content-length",
+  "traceparent",
+  EXPECTED_CLUSTER_HEADER,
+]);
 
 /** The part of a group that this service uses. */
 export interface ExposedReplica extends FeedSource, AuthorizingReplica, ViewingReplica {
@@ -309,4 +321,40 @@ function queryOptions(
     consistency: CONSISTENCIES.get(request.consistency),
     maxStalenessMs: request.maxStalenessMs || undefined,
   };
+}
+
+interface ReceivedCommand {
+  /** Its argument is valid. */
+  readonly request: DatabaseCommandRequest;
+  readonly context: Pick<HandlerContext, "requestHeader">;
+  readonly tokens: ReturnType<AuthorizingReplica["tokens"]>;
+  readonly input: DecodedInput;
+  /** Undefined without a hook. */
+  readonly allowed: AllowedCall | undefined;
+}
+
+/**
+ * Identifies a command that its client has numbered. Two callers with one fixed `client_id` may send the same input, so the caller counts
+ * too. But `expose.authorize` may add the time to each attempt, and a client may renew its credentials between two. So a fingerprint has
+ * two halves, of which a retry must match one: what was allowed for whom, and all that the hook has seen.
+ */
+function fingerprintOfRequest(command: ReceivedCommand): string | undefined {
+  const { request, context, tokens, input, allowed } = command;
+  const caller = tokens?.find(tokenIn(context.requestHeader) ?? "")?.name ?? "";
+  const subject = `${request.name}\0${caller}`;
+  // A hook may have changed the decoded input, and the protobuf schema of the next node's release may have another field.
+  const isAsSent = allowed === undefined && input.text !== undefined;
+  const ofSent = fingerprintOfInput(subject, isAsSent ? input.value : jsonOf(request));
+  if (allowed === undefined || ofSent === undefined) return ofSent;
+  // The log does not have the client's id, so its readers cannot guess a password in a header.
+  let seen = Buffer.from(request.id?.clientId ?? []).toString("hex");
+  for (const [name, value] of context.requestHeader)
+    if (!HEADERS_OF_ATTEMPT.has(name)) seen += `\n${name}:${value}`;
+  const ofSeen = fingerprintOfBytes(ofSent, seen);
+  return joinHalves(fingerprintOfInput(subject, allowed.input) ?? ofSeen, ofSeen);
+}
+
+function jsonOf({ argument }: DatabaseCommandRequest): unknown {
+  if (argument.case === "input") return toJson(ValueSchema, argument.value);
+  return argument.value === undefined ? undefined : parseJson(argument.value);
 }

@@ -4,9 +4,9 @@
 import { givenId } from "../../core/input/given-id.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
+import type { InternalOptions } from "../internal-options.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM, memberIds } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
-import type { InternalOptions } from "../internal-options.js";
 
 export class FirstElection {
   /** The members that have not reported yet. Only the candidate tracks them. */

@@ -1,10 +1,10 @@
 // Reacts to changes in free disk space: transfers leadership, frees space and reports the change.
 
 import type { Cancel } from "../../../util/clock.js";
+import type { InternalOptions } from "../internal-options.js";
 import type { NodeContext } from "../node-context.js";
 import type { SpaceState } from "../ports/log.js";
 import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
-import type { InternalOptions } from "../internal-options.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
 import type { EventHub } from "../status/events.js";
 

@@ -14,10 +14,10 @@ import { givenId } from "../../core/input/given-id.js";
 import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
+import type { InternalOptions } from "../internal-options.js";
 import type { MessageHooks } from "../message-hooks.js";
 import { isLeaderMessage } from "../message-kinds.js";
 import type { PeerLiveness, PeerTransport } from "../ports/transport.js";
-import type { InternalOptions } from "../internal-options.js";
 import type { NodeSettings } from "../resolve-options.js";
 import type { ElectionGrace } from "./election-grace.js";
 

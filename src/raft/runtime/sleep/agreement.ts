@@ -5,8 +5,8 @@
 import type { Message } from "../../../gen/eraftpb_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
-import type { PeerLiveness } from "../ports/transport.js";
 import type { InternalOptions } from "../internal-options.js";
+import type { PeerLiveness } from "../ports/transport.js";
 import { encodeSleepRequest, READY, readAsleep, says } from "../signals.js";
 
 /**

@@ -11,10 +11,10 @@ import type { Clock } from "../../../util/clock.js";
 import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
+import type { InternalOptions } from "../internal-options.js";
 import type { LeaderLossDetector } from "../leadership/leader-loss.js";
 import { BOOTSTRAP_TERM } from "../membership/membership.js";
 import type { PeerLiveness } from "../ports/transport.js";
-import type { InternalOptions } from "../internal-options.js";
 
 export interface LeaderWatchParts extends LeaderSearchParts {
   readonly leaderLoss: Pick<LeaderLossDetector, "leaderLost" | "leaderResigned">;

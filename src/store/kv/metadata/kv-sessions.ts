@@ -11,9 +11,9 @@ import {
 } from "../../../gen/records/store_pb.js";
 import {
   type Session,
-  type SessionVerdict,
   type SessionLimits,
   Sessions,
+  type SessionVerdict,
   type WriteId as SessionWriteId,
 } from "../../../protocol/sessions.js";
 import { SKIPPED_INDEXES } from "../../../raft/runtime/snapshots/skipped-indexes.js";

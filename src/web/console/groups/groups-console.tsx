@@ -7,7 +7,12 @@ import { checkPlacement, isComplete, isInProgress } from "../../../admin/diagnos
 import { tasksOfProcesses } from "../../../admin/diagnosis/database-tasks.js";
 import type { Finding } from "../../../admin/diagnosis/finding.js";
 import { withoutLate } from "../../../admin/diagnosis/group-view.js";
-import type { GroupReport, ProcessesResponse } from "../../../gen/raftnode/host_pb.js";
+import {
+  type GroupReport,
+  type ProcessesResponse,
+  type ProcessReport,
+  ProcessState,
+} from "../../../gen/raftnode/host_pb.js";
 import { deletedGroups, replicaCount } from "../../../protocol/host-reports.js";
 import { host } from "../calls.js";
 import { Findings } from "../cluster/findings.js";
@@ -17,11 +22,11 @@ import { ClosedPage } from "../parts/closed-page.js";
 import { DatabaseTasks } from "../parts/database-tasks.js";
 import { count } from "../parts/format.js";
 import { parseId } from "../parts/ids.js";
-import { LostNode } from "../parts/lost-node.js";
+import { asSilent, LostNode } from "../parts/lost-node.js";
+import { UsageCells } from "../parts/usage-cells.js";
 import { usePolled } from "../parts/use-polled.js";
 import { linkTo, useRoute } from "../router.js";
 import { GroupPage } from "./group-page.js";
-import { NodeCounts } from "./node-counts.js";
 import { UnhealthyGroups } from "./unhealthy-groups.js";
 
 const GROUPS: Page = { path: "groups", name: "Groups", isOpen: ({ seesCluster }) => seesCluster };
@@ -170,4 +175,98 @@ async function diagnose(call: CallOptions): Promise<Diagnosis> {
   }
   const facts = { processes: processes.map((report) => withoutLate(report, late)), groups, directory };
   return { findings: [...checkGroups(facts), ...checkPlacement(facts)], nextId };
+}
+
+interface NodeCountsProps {
+  readonly response: ProcessesResponse;
+  /** True if the node that served the page no longer responds. */
+  readonly isDown: boolean;
+}
+
+/** A table of the nodes with their group counts. */
+function NodeCounts({ response: { id, processes, directory }, isDown }: NodeCountsProps) {
+  const draining = directory?.entries.filter(({ state }) => state === ProcessState.DRAINING) ?? [];
+  return (
+    <section class="panel">
+      <table class="cards">
+        <thead>
+          <tr>
+            <th>Node</th>
+            <th class="number">Running</th>
+            <th class="number">Led here</th>
+            <th class="number">Asleep</th>
+            <th class="number">Without leader</th>
+            <th class="number">Failed</th>
+            <th class="number">Log</th>
+            <th class="number">Disk free</th>
+            <th>Version</th>
+          </tr>
+        </thead>
+        <tbody>
+          {processes.map((process) => (
+            <NodeRow
+              key={`${process.id}`}
+              process={isDown && process.id === id ? asSilent(process) : process}
+              isServing={process.id === id}
+              isDraining={draining.some((entry) => entry.id === process.id)}
+            />
+          ))}
+        </tbody>
+      </table>
+    </section>
+  );
+}
+
+interface RowProps {
+  readonly process: ProcessReport;
+  readonly isServing: boolean;
+  readonly isDraining: boolean;
+}
+
+function NodeRow({
+  process: { id, address, metrics, groups, problem, zone },
+  isServing,
+  isDraining,
+}: RowProps) {
+  const name = (
+    <th scope="row">
+      <span class="node-name">Node {`${id}`}</span>
+      {isServing && <span class="hint"> this page</span>}
+      {zone !== "" && <span class="hint"> in {zone}</span>}
+      {isDraining && <span class="warning-text"> draining</span>}
+      <span class="address mono">{address}</span>
+    </th>
+  );
+  if (metrics === undefined || groups === undefined) {
+    return (
+      <tr class="silent">
+        {name}
+        <td colSpan={8} class="why">
+          <span class="badge bad">no response</span> {problem}
+        </td>
+      </tr>
+    );
+  }
+  return (
+    <tr>
+      {name}
+      <td data-name="Running" class="number">
+        {count(groups.running)}
+        {groups.opening > 0 && <span class="hint"> and {count(groups.opening)} opening</span>}
+      </td>
+      <td data-name="Led here" class="number">
+        {count(groups.led)}
+      </td>
+      <td data-name="Asleep" class="number">
+        {count(groups.asleep)}
+      </td>
+      <td data-name="Without leader" class={groups.withoutLeader > 0 ? "number warning-text" : "number"}>
+        {count(groups.withoutLeader)}
+      </td>
+      <td data-name="Failed" class={groups.failed > 0 ? "number bad-text" : "number"}>
+        {count(groups.failed)}
+      </td>
+      <UsageCells metrics={metrics} />
+    </tr>
+  );
 }

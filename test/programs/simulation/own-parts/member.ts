@@ -3,12 +3,12 @@
 import { type LogIndex, maxOf, type NodeId } from "../../../../src/raft/core/types.js";
 import type { InitialMember } from "../../../../src/raft/runtime/bootstrap/initialize.js";
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
+import type { InternalOptions } from "../../../../src/raft/runtime/internal-options.js";
 import { BOOTSTRAP_INDEX } from "../../../../src/raft/runtime/membership/membership.js";
 import type { KnownResult } from "../../../../src/raft/runtime/ports/receipts.js";
 import { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import type { KeyedWrites } from "../../../../src/raft/runtime/receipts/keyed-writes.js";
 import { Receipts } from "../../../../src/raft/runtime/receipts/receipts.js";
-import type { InternalOptions } from "../../../../src/raft/runtime/internal-options.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import type { Logger } from "../../../../src/util/logger.js";
 import { MachineLiveness } from "../network/process-liveness.js";

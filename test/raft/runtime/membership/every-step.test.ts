@@ -12,7 +12,7 @@ import {
   type MembershipStep,
   readNodeId,
 } from "../../../../src/raft/runtime/membership/membership-change.js";
-import { stepsTo, type TargetMember } from "../../../../src/raft/runtime/membership/membership-target.js";
+import { stepsTo, type TargetMember } from "../../../../src/raft/runtime/node-internals.js";
 import { errorOf, Group } from "../../../support/node-harness.js";
 import { progressOf } from "../../../support/progress.js";
 

@@ -27,7 +27,7 @@ import {
   type MembershipChange,
   type MembershipStep,
 } from "../../../../src/raft/runtime/membership/membership-change.js";
-import type { TargetMember } from "../../../../src/raft/runtime/membership/membership-target.js";
+import type { TargetMember } from "../../../../src/raft/runtime/node-internals.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { leaveJoint } from "../../../support/conf-changes.js";
 import {

@@ -8,7 +8,7 @@ import { machineChunks, withoutSection } from "../../../../src/raft/runtime/rece
 import { Receipts } from "../../../../src/raft/runtime/receipts/receipts.js";
 import { digestOf, tagOf } from "../../../../src/raft/runtime/receipts/tag.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
-import { MemoryReceipts } from "../../../../src/testing/memory-receipts.js";
+import { MemoryReceipts } from "../../../../src/testing/memory-log.js";
 import { finish } from "../../../../src/util/work.js";
 import { collect } from "../../../support/iteration.js";
 
