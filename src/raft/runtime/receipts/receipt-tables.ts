@@ -100,6 +100,10 @@ export class ReceiptTables {
   /** Completes the open pages of all tables together, so that the stored receipts have no hole. */
   seal(timeMs: number): void {
     for (const { table } of this.#all.values()) table.seal(timeMs);
+  }
+
+  /** Drops the oldest results beyond their limits. */
+  limitResults(): void {
     const { results } = this;
     while (results.countWithoutOldest >= MAX_KEPT_RESULTS || results.valueBytes > MAX_KEPT_RESULT_BYTES)
       results.dropOldest();

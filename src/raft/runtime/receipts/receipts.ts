@@ -107,10 +107,11 @@ export class Receipts {
 
   /** Must be called for each keyed entry, in order. A replay repeats some. @param result undefined if it is not known */
   applied({ index, context, data }: Entry, result: Uint8Array | undefined): void {
-    if (index <= this.#through) return;
+    const at = Number(index);
+    if (at <= this.#through) return;
     const tables = this.#tables ?? this.#createTables();
-    this.#through = Number(index);
-    const pageBytes = tables.add(this.#through, context, data.length === 0 ? "skipped" : result);
+    this.#through = at;
+    const pageBytes = tables.add(at, context, data.length === 0 ? "skipped" : result);
     if (pageBytes >= FULL_PAGE_BYTES) this.#sealFull(pageBytes);
     this.#cancelWrite ??= this.#after(WRITE_DELAY_MS, this.#writeBehind);
   }
@@ -120,6 +121,7 @@ export class Receipts {
     if (this.#isImporting) return;
     this.#sealedMs = this.#nowMs;
     this.#tables?.seal(this.#sealedMs);
+    this.#tables?.limitResults();
     this.#scheduleExpiry();
   }
 
@@ -163,7 +165,8 @@ export class Receipts {
     this.#fail = undefined;
     this.#cancelWrite?.();
     this.#cancelExpiry?.();
-    this.seal();
+    // The node may have failed because a page is damaged, so nothing is read.
+    if (!this.#isImporting) this.#tables?.seal(this.#nowMs);
   }
 
   get #nowMs(): number {

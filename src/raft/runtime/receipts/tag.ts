@@ -24,8 +24,11 @@ export function tagOf(key: string, request: string, isOfOneCall: boolean): Uint8
   const tag = Buffer.allocUnsafe(TAG_BYTES);
   tag.set(MAGIC);
   tag[RETENTION_AT] = isOfOneCall ? SHORT_RETENTION : LONG_RETENTION;
-  tag.write(digestOf(key), KEY_AT, HASH_BYTES, "latin1");
-  tag.write(request, FINGERPRINT_AT, HASH_BYTES, "latin1");
+  const keyDigest = digestOf(key);
+  for (let at = 0; at < HASH_BYTES; at += 1) {
+    tag[KEY_AT + at] = keyDigest.charCodeAt(at);
+    tag[FINGERPRINT_AT + at] = request.charCodeAt(at);
+  }
   return tag;
 }
 
