@@ -51,10 +51,8 @@ export class CommandEngine implements Engine, EngineStatus {
   readonly migrator: Migrator;
   readonly effects: ReplayCheck;
   readonly commandFormats: CommandFormats | undefined;
-  #requestSnapshot: () => void = () => {};
-  readonly needsSnapshot = new Promise<void>((resolve) => {
-    this.#requestSnapshot = resolve;
-  });
+  readonly #snapshotRequest = Promise.withResolvers<void>();
+  readonly needsSnapshot: Promise<void> = this.#snapshotRequest.promise;
   #setupSlices = 0;
   readonly #undeclaredNames = new Set<string>();
 
@@ -175,7 +173,7 @@ export class CommandEngine implements Engine, EngineStatus {
     const namesParser = hasFeature(ledger.format, "parsedBy");
     // Before format 3, such an entry is no command.
     if (entry.parsedBy !== undefined && !namesParser) return Buffer.from(NOT_A_COMMAND);
-    if (backend.initial?.isUnsaved() === true) this.#requestSnapshot();
+    if (backend.initial?.isUnsaved() === true) this.#snapshotRequest.resolve();
     const command = this.definition.commands.get(entry.name);
     // Skipping the entry would leave this node with a different state from the nodes that know the command.
     if (command === undefined && context.machine.findCommand(entry.name) === undefined) {

@@ -56,11 +56,8 @@ export class MoveIn implements Engine {
   readonly commandFormats: CommandFormats;
   readonly #gate = new MoveInGate(this);
   #next: DatabaseEngine | undefined;
-  #onMoved: (index: LogIndex) => void = () => {};
   /** Resolves with the index at which the state has become a database. */
-  readonly #movedAt = new Promise<LogIndex>((resolve) => {
-    this.#onMoved = resolve;
-  });
+  readonly #movedAt = Promise.withResolvers<LogIndex>();
   #isLogDiscarded = false;
 
   private constructor(
@@ -105,7 +102,7 @@ export class MoveIn implements Engine {
     const next = new DatabaseSubmitter(database, link.port.node);
     const submitter = new MoveInSubmitter(context.machine, previous, next, link.port);
     const binding = new DatabaseBinding(database, link, submitter);
-    void this.#movedAt.then(async (index) => {
+    void this.#movedAt.promise.then(async (index) => {
       await discardPreviousLog(this, link, index);
       this.#isLogDiscarded = true;
       database.needsPrevious = database.needsMoveIn;
@@ -152,7 +149,7 @@ export class MoveIn implements Engine {
     database.needsMoveIn = origin === undefined;
     database.needsPrevious = database.needsMoveIn || !this.#isLogDiscarded;
     if (origin === undefined) database.publish(undefined);
-    else this.#onMoved(origin.index);
+    else this.#movedAt.resolve(origin.index);
     (this.#moved ?? this.previous).loaded();
   }
 

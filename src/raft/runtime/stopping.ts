@@ -155,8 +155,7 @@ export async function saveFinalSnapshot(context: FinalSnapshotContext, timeoutMs
     if (context.stateFailure !== undefined) throw context.stateFailure;
     if (clock.nowMs() >= untilMs) throw new Error(`the snapshot was not complete within ${timeoutMs} ms`);
   };
-  const queue = queues.get(clock) ?? new TaskQueue(MAX_CONCURRENT_SAVES);
-  queues.set(clock, queue);
+  const queue = queues.getOrInsertComputed(clock, () => new TaskQueue(MAX_CONCURRENT_SAVES));
   const saving = queue.add(() => snapshotting.takeFinal(requireWanted));
   try {
     if (!(await endsWithin(clock, timeoutMs + CANCEL_MS, saving))) requireWanted();

@@ -114,8 +114,10 @@ export class DiscoveryClient implements DiscoveryPeers {
   ): Promise<MessageShape<O>> {
     const { signal } = this.#closed;
     signal.throwIfAborted();
-    const dialer = this.#dialers.get(address) ?? new ConnectDialer({ ...this.dialing, idleMs: IDLE_MS });
-    this.#dialers.set(address, dialer);
+    const dialer = this.#dialers.getOrInsertComputed(
+      address,
+      () => new ConnectDialer({ ...this.dialing, idleMs: IDLE_MS }),
+    );
     const headers = { [CLUSTER_HEADER]: clusterHeader(this.clusterId) };
     try {
       return await callUnary(dialer.dial(address), method, request, { signal, timeoutMs, headers });

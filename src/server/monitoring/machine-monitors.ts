@@ -73,6 +73,6 @@ class TaskMonitor {
   }
 
   #sumOf(count: "failing" | "failures"): number {
-    return [...this.#open.values()].reduce((sum, tasks) => sum + tasks[count], 0);
+    return this.#open.values().reduce((sum, tasks) => sum + tasks[count], 0);
   }
 }

@@ -235,7 +235,7 @@ function heldMachine(machine: StateMachine, time: VirtualTime): StateMachine {
 /** Carries a command from one node of a test cluster to another, in place of the RPC that does this in production. */
 function memoryForwarder({ running, network, time }: World, from: RaftNode): LocalClientOptions["forward"] {
   return async (address, { command, essential, tag }, request) => {
-    const leader = [...running.values()].find(({ id }) => addressOf(id) === address);
+    const leader = running.values().find(({ id }) => addressOf(id) === address);
     if (leader === undefined || !network.connects(from.id, leader.id)) {
       throw new RaftNodeError("noLeader", `the leader at ${address} cannot be reached`);
     }

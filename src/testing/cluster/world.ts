@@ -97,7 +97,7 @@ export class World {
 
   /** Returns the leader that a majority of the voters can reach and follows, if there is one. */
   leader(): RaftNode | undefined {
-    return [...this.running.values()].find((leader) => {
+    return this.running.values().find((leader) => {
       if (!leader.isLeader) return false;
       const { voters } = leader.membership;
       const followers = voters.filter((id) => {

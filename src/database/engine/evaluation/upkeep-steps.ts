@@ -244,8 +244,7 @@ function createdKeyIn(writes: readonly Write[]): string | undefined {
   const first = new Map<string, Write>();
   for (const write of writes) if (!first.has(write.key)) first.set(write.key, write);
   const last = new Map(writes.map(({ key, value }) => [key, value]));
-  return [...first.values()].find(({ key, before }) => before === undefined && last.get(key) !== undefined)
-    ?.key;
+  return first.values().find(({ key, before }) => before === undefined && last.get(key) !== undefined)?.key;
 }
 
 /**

@@ -50,12 +50,14 @@ export class DatabaseMonitor {
 
   /** Whether a node is a member of a group in which this machine is a database already. It can then not go back to `previous`. */
   hasRunOn(id: NodeId, machine: Machine): boolean {
-    return [...this.#open.values()].some(
-      ({ node, database }) =>
-        database.schema === machine.storage.database &&
-        database.isActive &&
-        memberIds(node.membership).includes(id),
-    );
+    return this.#open
+      .values()
+      .some(
+        ({ node, database }) =>
+          database.schema === machine.storage.database &&
+          database.isActive &&
+          memberIds(node.membership).includes(id),
+      );
   }
 
   statusOf(groupId: GroupId): DatabaseStatus | undefined {

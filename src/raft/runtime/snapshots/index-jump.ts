@@ -104,8 +104,7 @@ export class IndexJump {
   async #prepare(): Promise<void> {
     const { clock, node } = this.context;
     const index = node.raft.log.applied;
-    const queue = queues.get(clock) ?? new TaskQueue(MAX_CONCURRENT_COPIES);
-    queues.set(clock, queue);
+    const queue = queues.getOrInsertComputed(clock, () => new TaskQueue(MAX_CONCURRENT_COPIES));
     try {
       this.#copy = await queue.add(() => this.#copyState(index));
     } catch (error) {

@@ -171,7 +171,7 @@ export class ProcessLiveness implements PeerLiveness {
     const doublings = Math.log2(peer.ticksUnacquainted / FIRST_INTRODUCTION_TICKS);
     if (doublings < 0 || !Number.isInteger(doublings)) return;
     // If no peer sends requests, it is more likely that they cannot reach this process. But a sole voter may have no other peer.
-    const isReachable = [...this.#peers.keys()].some((other) => this.isAlive(other));
+    const isReachable = this.#peers.keys().some((other) => this.isAlive(other));
     if (isReachable || [...this.#leadChecks].some((leads) => leads(id))) peer.ticksSinceRequest = 0;
   }
 

@@ -63,8 +63,7 @@ export class PeerConnector {
       logIntervalMs: limits.logIntervalMs,
     });
     if (!isAddress(address)) {
-      const known = this.#misaddressed.get(address) ?? failures;
-      this.#misaddressed.set(address, known);
+      const known = this.#misaddressed.getOrInsert(address, failures);
       known.record(new TransportError("refused", `${JSON.stringify(address)} is not host:port`));
       return undefined;
     }

@@ -24,11 +24,9 @@ const CONTENTS_FORMAT = "store 1";
 const PAGE_BYTES = 128 * 1024;
 
 export class PendingSnapshot implements StateMachineSnapshot {
-  readonly #pinned: Promise<KvPin>;
-  #resolve: (pin: KvPin) => void = () => {};
+  readonly #pinned = Promise.withResolvers<KvPin>();
   /** @internal */
   readonly awaitsChunks = true;
-  #reject: (reason: Error) => void = () => {};
   #pin: KvPin | undefined;
   #isReleased = false;
 
@@ -37,12 +35,8 @@ export class PendingSnapshot implements StateMachineSnapshot {
     readonly appliedIndex: LogIndex,
     private readonly historyFloor: bigint,
   ) {
-    this.#pinned = new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
     // Avoids an unhandled rejection. Only `write` reports the error.
-    this.#pinned.catch(() => undefined);
+    this.#pinned.promise.catch(() => undefined);
   }
 
   /** Call this when the file is at `appliedIndex` and no write is in flight. */
@@ -59,21 +53,21 @@ export class PendingSnapshot implements StateMachineSnapshot {
       this.release();
       throw new InvariantViolation(`pinned the state as of ${appliedIndex} instead of ${this.appliedIndex}`);
     }
-    this.#resolve(this.#pin);
+    this.#pinned.resolve(this.#pin);
   }
 
   /** Call this when the file will never reach `appliedIndex`. */
   fail(reason: Error): void {
-    this.#reject(reason);
+    this.#pinned.reject(reason);
   }
 
   async write(sink: SnapshotSink): Promise<void> {
-    await writeSnapshot(await this.#pinned, this.historyFloor, sink);
+    await writeSnapshot(await this.#pinned.promise, this.historyFloor, sink);
   }
 
   /** Lists the pinned state instead of writing it. */
   contents(): StateContents {
-    const records = this.#pinned.then(storeRecords);
+    const records = this.#pinned.promise.then(storeRecords);
     return { records, format: CONTENTS_FORMAT, describe: describeStoreRecord, release: () => this.release() };
   }
 
