@@ -1,6 +1,5 @@
 // Runs one node in this process until a signal or the supervisor stops it.
 
-import { setFlagsFromString } from "node:v8";
 import pino from "pino";
 import type { AnyPlacementConfig } from "../store/config.js";
 import { startPlacementCenter } from "../store/server.js";
@@ -15,8 +14,6 @@ import { listenForStop, TERMINAL_SIGNALS, whenAborted } from "./processes/stop-s
 import { isSupervised, onSupervisorStop, reportToSupervisor } from "./processes/supervision.js";
 
 const FORCED_EXIT_MS = 5_000;
-/** More would save little CPU and cost memory. NODE_OPTIONS does not accept this flag. */
-const HEAP_GROWTH = "--heap-growing-percent=120";
 
 /** @throws CommandError if the node cannot start, or fails fatally */
 export async function runNode(
@@ -24,7 +21,6 @@ export async function runNode(
   logLevel: LogLevel,
   asJson: boolean,
 ): Promise<void> {
-  allowHeapGrowth();
   const base = { node: String(config.id ?? config.advertise), pid: process.pid };
   // JSON leaves the control characters from U+007F up unescaped.
   const options = { level: logLevel, base, hooks: { streamWrite: printableText } };
@@ -97,14 +93,4 @@ export async function runNode(
 
 function prettyLines(): pino.DestinationStream {
   return { write: (line) => void process.stdout.write(prettyLine(line)) };
-}
-
-/**
- * V8 counts buffers towards the size at which it collects the whole heap, and may set that size only a few MiB above the live heap of a
- * node. With large values, a node then collects after every few dozen writes, which takes up to half of its CPU. Call it only in a
- * process that belongs to the node. A flag on the command line of Node.js takes precedence.
- */
-function allowHeapGrowth(): void {
-  const isGiven = process.execArgv.some((flag) => /^--heap[-_]growing[-_]percent/.test(flag));
-  if (!isGiven) setFlagsFromString(HEAP_GROWTH);
 }
