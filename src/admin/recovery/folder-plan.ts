@@ -263,17 +263,18 @@ function withJumps(
   { restoredBefore, keepIndex, isOutdated }: JumpRequest,
 ): ReadonlyMap<GroupId, MembershipRecord> {
   // Folders that get a new cluster id may be copies, such as snapshots of volumes. Even a majority of those can lack writes.
-  const mayBeCopy = isOutdated || plan.clusterId !== folder.identity.clusterId;
+  const hasNewId = plan.clusterId !== folder.identity.clusterId;
   const memberships = new Map(plan.memberships);
   for (const [group, log] of folder.loaded.groups) {
     if (log instanceof StorageFault) continue;
     const before = log.membership;
     const { pendingJumps: planned = 0, ...after } = memberships.get(group) ?? before;
     if ((after.confState?.voters.length ?? 0) === 0) continue;
-    // A repeated recovery changes no members, and must keep a jump that has not happened yet.
-    const pending = Math.max(planned, before.pendingJumps ?? 0);
-    const isDue = pending > 0 || mayBeCopy || (plan.lost.length > 0 && hasNewMembers(before, after));
-    const pendingJumps = Math.max(pending, restoredBefore + 1);
+    const missed = before.pendingJumps ?? 0;
+    const isNew = hasNewId || (plan.lost.length > 0 && hasNewMembers(before, after));
+    // A repeated recovery must keep a jump that has not happened yet. A new one adds to it, because the lost nodes may have made it.
+    const isDue = isNew || isOutdated || planned > 0 || missed > 0;
+    const pendingJumps = Math.max(planned, missed, (isNew ? missed : 0) + restoredBefore + 1);
     memberships.set(group, isDue && !keepIndex ? { ...after, pendingJumps } : after);
   }
   return memberships;
