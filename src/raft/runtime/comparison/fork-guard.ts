@@ -10,6 +10,8 @@ import type { LogIndex, Term } from "../../core/types.js";
 import { BOOTSTRAP_INDEX, isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { MessageHooks } from "../message-hooks.js";
+import { asksForVote } from "../message-kinds.js";
+import { isJumpBetween } from "../snapshots/skipped-indexes.js";
 import type { Standing } from "./standing.js";
 
 export interface ForkGuardParts {
@@ -33,6 +35,7 @@ export class ForkGuard implements MessageHooks {
     const { node, peers, standing, logger } = this.parts;
     // A deposed leader may well have other entries.
     if (message.term < node.raft.term) return true;
+    if (asksForVote(message)) return !this.#wouldFork(message);
     // A read index is normally an entry of the leader's term. A mismatch only delays the read: the next append gives proof.
     if (message.msgType === MessageType.MsgReadIndexResp)
       return !this.#conflicts(message.index, message.term);
@@ -60,6 +63,15 @@ export class ForkGuard implements MessageHooks {
   review(): void {
     const { node, standing } = this.parts;
     if (standing.isForked && node.raft.log.applied > this.#stuckAt) standing.rejoined();
+  }
+
+  /**
+   * Whether the core would elect a candidate that lacks this replica's jump. This replica could acknowledge none of its entries, so a
+   * leader that needs its vote would never commit, and never jump itself.
+   */
+  #wouldFork({ index, logTerm }: Message): boolean {
+    const { log } = this.parts.node.raft;
+    return isJumpBetween(index, log.committed) && log.isUpToDate(index, logTerm);
   }
 
   #firstConflict(message: Message): LogIndex | undefined {

@@ -14,7 +14,7 @@ import type { Clock } from "../../../util/clock.js";
 import { TaskQueue } from "../../../util/task-queue.js";
 import { snapshotPosition } from "../../core/messages.js";
 import type { RawNode } from "../../core/raw-node.js";
-import type { LogIndex } from "../../core/types.js";
+import { type LogIndex, NO_NODE } from "../../core/types.js";
 import type { Applier } from "../apply/applier.js";
 import { confStateOf, toRecord } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
@@ -41,7 +41,7 @@ export interface IndexJumpParts {
   readonly stateMachine: HookedMachine;
   readonly snapshots: SnapshotStore;
   readonly snapshotting: Pick<Snapshotting, "take">;
-  readonly applier: Pick<Applier, "between">;
+  readonly applier: Pick<Applier, "between" | "watchRestore">;
   readonly standing: { readonly isQuarantined: boolean };
   /** Stops the node, which then does not save its state. */
   readonly failState: (cause: unknown) => void;
@@ -72,9 +72,9 @@ export class IndexJump {
   /** Called in every cycle. */
   review(): void {
     if (this.#copy !== undefined && !this.#isCurrent(this.#copy.index)) this.#discard(this.#copy);
-    if (!this.isPending) this.#campaignAfterJump();
-    else if (!this.#mayJump || this.#copying !== undefined) return;
-    else if (this.#copy === undefined) this.#copying = this.#prepare();
+    this.#campaignAfterJump();
+    if (!this.isPending || !this.#mayJump || this.#copying !== undefined) return;
+    if (this.#copy === undefined) this.#copying = this.#prepare();
     else this.#jump(this.#copy);
   }
 
@@ -144,7 +144,7 @@ export class IndexJump {
       if (!this.#isCurrent(index)) return body.close().then(() => false);
       try {
         const earlier = create(SnapshotSchema, { data: snapshot.data, metadata: { index: index - 1n } });
-        await restoreFrom(earlier, body, stateMachine);
+        await restoreFrom(earlier, applier.watchRestore(body), stateMachine);
         await stateMachine.apply([], appliedIndex);
         return true;
       } catch (error) {
@@ -210,11 +210,12 @@ export class IndexJump {
     this.parts.snapshots.release?.(descriptor.snapshotId);
   }
 
-  /** The group has no leader, so there is no need to wait for an election timeout. */
+  /** Any other leader would have to jump again, and could not count on this node until then. */
   #campaignAfterJump(): void {
     if (this.#jumpedInTerm === undefined) return;
     const { node } = this.context;
-    if (node.raft.term === this.#jumpedInTerm && node.raft.role.kind === "follower") node.campaign();
-    this.#jumpedInTerm = undefined;
+    const { term, role } = node.raft;
+    const isVacant = term === this.#jumpedInTerm && role.kind === "follower" && role.leader === NO_NODE;
+    if (!isVacant || node.resumeLeadership().accepted) this.#jumpedInTerm = undefined;
   }
 }

@@ -13,6 +13,11 @@ export function indexAfterJumps(index: LogIndex, jumps: number): LogIndex {
   return index + BigInt(jumps) * SKIPPED_INDEXES;
 }
 
+/** Whether only a jump can have led from one index to the other. The earlier log may have grown by some entries since. */
+export function isJumpBetween(earlier: LogIndex, later: LogIndex): boolean {
+  return later - earlier > SKIPPED_INDEXES / 2n;
+}
+
 /** Whether a snapshot with this index can hold a state that was saved at `savedAt`. */
 export function isIndexOfState(index: LogIndex, savedAt: LogIndex): boolean {
   return index === savedAt || index >= savedAt + SKIPPED_INDEXES;

@@ -2,6 +2,7 @@
 
 import { describe, expect, test } from "vitest";
 import type { NodeId } from "../../../../src/raft/core/types.js";
+import { asksForVote } from "../../../../src/raft/runtime/message-kinds.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import { ELECTION_MS, Group, type Station, TICK_MS } from "../../../support/node-harness.js";
 import { bytesOf, NotebookMachine } from "../../../support/node-machine.js";
@@ -13,7 +14,7 @@ async function recovered(ids: readonly NodeId[]): Promise<Group> {
   const group = await Group.of(ids);
   const { id: leader } = await group.elect();
   await group.propose(leader, "a");
-  const spare = ids.filter((id) => id !== leader).slice(1);
+  const spare = ids.filter((id) => id !== leader).slice(Math.floor(ids.length / 2));
   const stopped = spare.map((id) => group.crash(id));
   await group.propose(leader, "b");
   stopped.push(...group.stations.map(({ id }) => group.crash(id)));
@@ -133,4 +134,40 @@ test("a node that stops during the jump releases its state and its snapshots", a
   await group.clock.advance(ELECTION_MS);
   group.clock.after(TICK_MS, copying.resolve);
   await group.stop();
+});
+
+describe.each([{ ids: [1n, 2n, 3n] }, { ids: [1n, 2n, 3n, 4n] }])("voters $ids", ({ ids }) => {
+  test("a restore that outlasts the election timeout does not cost the jumping leader its place", async () => {
+    const group = await recovered(ids);
+    for (const { machine } of group.stations) {
+      const restore = machine.restore.bind(machine);
+      machine.restore = async (...given) => {
+        await new Promise<void>((resolve) => group.clock.after(8 * ELECTION_MS, resolve));
+        return restore(...given);
+      };
+    }
+    const first = await group.elect();
+    const { acknowledged, writeWhile } = writer(group);
+    await writeWhile(() => acknowledged.size === 0);
+    expect(acknowledged.size).toBeGreaterThan(0);
+    expect(group.leader()?.id).toBe(first.id);
+    expect(group.stations.flatMap(({ warnings }) => warnings)).toEqual([]);
+  });
+
+  test("the group continues after each leader was cut off as it jumped", async () => {
+    const group = await recovered(ids);
+    const hasJumped = (id: NodeId): boolean => group.node(id).status().lastIndex > JUMP;
+    // A node that has jumped still votes, but cannot be elected.
+    group.network.filter = (message) => !(asksForVote(message) && hasJumped(message.from));
+    await group.clock.advance(20 * ELECTION_MS);
+    group.network.heal();
+    const { acknowledged, writeWhile } = writer(group);
+    await writeWhile(() => acknowledged.size === 0);
+    await group.clock.advance(2 * ELECTION_MS);
+    expect(acknowledged.size).toBeGreaterThan(0);
+    for (const { node, machine } of group.stations) {
+      expect(machine.commands).toEqual(group.leader()?.machine.commands);
+      expect(node.isQuarantined).toBe(false);
+    }
+  });
 });

@@ -38,6 +38,16 @@ export function startElection(raft: RaftState, transfer: boolean): StepOutcome {
   return ACCEPTED;
 }
 
+/**
+ * Starts the election of a leader that has stepped down to restore its own snapshot. Like a transfer, it overrides the lease, which
+ * was this node's own. It does not wait for the restore, because the others would elect a leader meanwhile.
+ */
+export function resumeLeadership(raft: RaftState): StepOutcome {
+  if (!raft.promotable || raft.log.unstable.snapshot !== undefined) return refuse(raft, "notPromotable");
+  campaign(raft, true);
+  return ACCEPTED;
+}
+
 function refuse(raft: RaftState, reason: "notPromotable" | "pendingConfChange"): StepOutcome {
   emitTrace(raft, { type: "campaignRefused", reason });
   return dropped(reason);
