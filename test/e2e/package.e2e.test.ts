@@ -246,7 +246,8 @@ test("raft-node/runtime loads only the library", () => {
   project.write("sources.js", LOADED_SOURCES);
   const sources: string[] = JSON.parse(project.node("sources.js"));
   expect(sources).toContain("raft/runtime/raft-node.ts");
-  const library = /^(raft\/|rpc\/|util\/|gen\/(eraftpb|service|records\/raft)_pb)/;
+  const library =
+    /^(raft\/|rpc\/|util\/|gen\/(eraftpb|service|records\/raft|raftnode\/(admin|calls|common|database|metrics))_pb)/;
   expect(sources.filter((path) => !library.test(path))).toEqual([]);
 });
 
