@@ -1,5 +1,5 @@
 // Moves a recovered group beyond the indexes of its lost writes. `recover` only notes that in the membership, because it cannot run
-// the program's state machine. Until the jump, a replica appends no command and serves no linearizable read.
+// the program's state machine. Until the jump, a leader appends no command and confirms no read.
 //
 // A leader that has applied its whole log takes a snapshot, copies it under a far higher index, and installs the copy as if it had
 // received it. That clears the note. It then wins the next election, and sends the copy to the others. For Raft, the leader has only
@@ -7,7 +7,7 @@
 // See docs/internals/decisions/0030.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import { type Snapshot, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
+import { type Message, MessageType, type Snapshot, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
 import type { Clock } from "../../../util/clock.js";
@@ -18,6 +18,7 @@ import { type LogIndex, NO_NODE } from "../../core/types.js";
 import type { Applier } from "../apply/applier.js";
 import { confStateOf, toRecord } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
+import type { MessageHooks } from "../message-hooks.js";
 import type { NodeContext } from "../node-context.js";
 import type { HookedMachine } from "../ports/machine-hooks.js";
 import type { SnapshotReader, SnapshotStore } from "../ports/snapshot-store.js";
@@ -54,7 +55,7 @@ interface Copy {
   readonly descriptor: SnapshotDescriptor;
 }
 
-export class IndexJump {
+export class IndexJump implements MessageHooks {
   #copying: Promise<void> | undefined;
   #copy: Copy | undefined;
   /** The term in which this node has given up its leadership to jump. */
@@ -67,6 +68,11 @@ export class IndexJump {
 
   get isPending(): boolean {
     return this.context.peers.membership.pendingJumps !== undefined;
+  }
+
+  /** A follower's read waits for the jump too. It is sent again in the next term. */
+  accepts({ msgType }: Message): boolean {
+    return msgType !== MessageType.MsgReadIndex || !this.isPending;
   }
 
   /** Called in every cycle. */

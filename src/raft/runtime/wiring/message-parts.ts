@@ -101,6 +101,7 @@ export function createMessageParts(base: NodeBase, needs: Needs): MessageParts {
     bootstrapGuard,
     readmission,
     forkGuard,
+    state.indexJump,
     leaderLoss,
     // It acts on what the earlier parts have noted and marked.
     sleep,

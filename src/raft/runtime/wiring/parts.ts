@@ -95,12 +95,15 @@ function createRequests(
   const { options, settings, peers } = context;
   const { id, stateMachine } = options;
   const evaluate = evaluateHookOf(stateMachine);
+  // Reads wait for a jump, or their callers would get a position from which they cannot continue. A follower leaves that to its
+  // leader, which never jumps if it runs an older version.
+  const holdsReads = (): boolean =>
+    peers.membership.pendingJumps !== undefined && (context.isLeader || context.leaderId === undefined);
   return new Requests(context, {
     id,
     settings,
     keyedWrites: options.keyedWrites,
-    // Reads wait for a jump, or their callers would get a position from which they cannot continue.
-    appliedIndex: () => (peers.membership.pendingJumps === undefined ? stateMachine.appliedIndex : 0n),
+    appliedIndex: () => (holdsReads() ? 0n : stateMachine.appliedIndex),
     committedIndex: () => context.commit,
     membershipIndex: () => peers.membership.index,
     maxCommandBytes: () => {

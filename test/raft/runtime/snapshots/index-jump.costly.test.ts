@@ -117,13 +117,33 @@ describe.each([
   });
 });
 
-test("a linearizable read waits for the jump", async () => {
-  const group = await recovered([1n]);
-  const { node, machine } = group.at(1n);
-  const read = node.readIndex().then(() => machine.appliedIndex);
+test.each([{ ids: [1n] }, { ids: [1n, 2n] }])(
+  "a linearizable read on voters $ids waits for the jump",
+  async ({ ids }) => {
+    const group = await recovered(ids);
+    for (const { snapshots } of group.stations)
+      snapshots.beforeWrite = () => new Promise((resolve) => group.clock.after(2 * TICK_MS, resolve));
+    const reads = Promise.all(
+      group.stations.map(({ node, machine }) => node.readIndex().then(() => machine.appliedIndex)),
+    );
+    await group.settled(reads);
+    for (const index of await reads) expect(index).toBeGreaterThan(JUMP);
+    await group.stop();
+  },
+);
+
+test("a follower serves reads under a leader that does not jump, as one of an older version", async () => {
+  const group = await Group.of([1n, 2n, 3n]);
+  const { id: leader } = await group.elect();
+  const station = group.crash(leader === 1n ? 2n : 1n);
+  const log = station.log.afterCrash();
+  await group.settled(log.saveMembership({ ...log.membership, pendingJumps: 1 }), 0);
+  const { node, machine } = await group.restart({ ...station, log });
+  await group.propose(leader, "a");
+  const read = node.readIndex();
   await group.settled(read);
-  expect(await read).toBeGreaterThan(JUMP);
-  await group.stop();
+  await read;
+  expect(machine.commands).toEqual(["a"]);
 });
 
 test("a node that stops during the jump releases its state and its snapshots", async () => {
