@@ -11,6 +11,7 @@ export const CONDITIONS = [
   "retriesExhausted",
   "permissionsChanged",
   "keyWasSkipped",
+  "resultNotKept",
 ] as const;
 
 export type Condition = (typeof CONDITIONS)[number];

@@ -6,6 +6,7 @@ import { LeaderError } from "../../raft/routing/errors.js";
 import { LeaderRouter } from "../../raft/routing/leader-router.js";
 import { LocalClient, type LocalClientOptions } from "../../raft/routing/local-client.js";
 import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
+import { factsOf, withFacts } from "../../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type RaftNodeOptions, SILENT } from "../../raft/runtime/options.js";
 import type { StateContents, StateMachine } from "../../raft/runtime/ports/state-machine.js";
@@ -252,6 +253,6 @@ function memoryForwarder({ running, network, time }: World, from: RaftNode): Loc
     }
     const error: unknown = response.reason;
     if (!(error instanceof RaftNodeError)) throw error;
-    throw new LeaderError(error.code, error.message, error, leader.leaderAddress);
+    throw withFacts(new LeaderError(error.code, error.message, error, leader.leaderAddress), factsOf(error));
   };
 }

@@ -1,6 +1,7 @@
 // The rules for idempotency keys, which are the same for a database and for a user's state machine. A database applies
 // its log by them, so a change needs a new machine format.
 
+import { factsOf, withFacts } from "../error-facts.js";
 import { invalid, RaftNodeError } from "../errors.js";
 
 export const KEY_RETENTION_MS = 24 * 60 * 60 * 1000;
@@ -22,24 +23,17 @@ export function checkKey(key: unknown): string {
 
 /** The error for a call that repeats an idempotency key whose outcome is gone. Its code says that another attempt is useless. */
 export function outcomeDisplaced(mayBeApplied = false): RaftNodeError {
-  return new RaftNodeError(
+  const error = new RaftNodeError(
     "invalidArgument",
     "a command with this idempotencyKey has already run, but its result is no longer kept: read the state to learn its effect",
     { outcome: "unknown", mayBeApplied },
   );
+  return withFacts(error, { condition: "resultNotKept" });
 }
 
 /** Whatever has become of this call, an earlier one with its key may have had an effect. */
-export function uncertain(
-  { code, message, leaderHint, reason, cause }: RaftNodeError,
-  why = "",
-  mayBeApplied = false,
-): RaftNodeError {
-  return new RaftNodeError(code, message + why, {
-    leaderHint,
-    reason,
-    cause,
-    outcome: "unknown",
-    mayBeApplied,
-  });
+export function uncertain(error: RaftNodeError, why = "", mayBeApplied = false): RaftNodeError {
+  const { code, message, leaderHint, reason, cause } = error;
+  const detail = { leaderHint, reason, cause, outcome: "unknown", mayBeApplied } as const;
+  return withFacts(new RaftNodeError(code, message + why, detail), factsOf(error));
 }

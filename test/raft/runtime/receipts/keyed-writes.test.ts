@@ -2,6 +2,7 @@
 
 import { expect, test } from "vitest";
 import { RuntimeLimitExceeded } from "../../../../src/protocol/apply-errors.js";
+import { errorDetail, NO_LEADER, toConnectError } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { Command } from "../../../../src/raft/runtime/ports/state-machine.js";
@@ -76,6 +77,20 @@ test("a retry whose result a crash has taken from the only node is refused, and 
   expect(await node.write("a", { idempotencyKey: "early" })).toEqual(early);
   await expect(node.write("b", KEY)).rejects.toMatchObject({ code: "invalidArgument", outcome: "unknown" });
   expect(node.machine.list).toEqual(["a", "b"]);
+});
+
+test("a client can tell a lost result from a refusal by the condition, on every node", async () => {
+  await using cluster = await start(ListMachine);
+  await cluster.node(1).write("a", KEY);
+  await cluster.tick(1);
+  for (const id of [1, 2, 3]) cluster.crash(id);
+  for (const id of [1, 2, 3]) await cluster.restart(id);
+  const conditionOf = (error: unknown): string | undefined =>
+    errorDetail(toConnectError(error, "write", NO_LEADER))?.condition;
+  for (const node of cluster.nodes) {
+    expect(await node.write("a", KEY).catch(conditionOf)).toBe("resultNotKept");
+    expect(await node.write("b", KEY).catch(conditionOf)).toBeUndefined();
+  }
 });
 
 class Refusing extends ListMachine {
