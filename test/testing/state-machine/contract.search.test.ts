@@ -104,6 +104,15 @@ test("a machine that rewrites its file in place is told so", async () => {
   expectOnly("loses what was durable before", await failuresWith("does nothing unusual", rewrittenFile));
 });
 
+test("a machine whose restore throws at its own snapshot is told so, and not to pass `compare`", async () => {
+  const open = (dir: string): TallyMachine =>
+    Object.assign(new TallyMachine(jsonFile(dir), "does nothing unusual"), {
+      restore: () => Promise.reject(new Error("syntax error")),
+    });
+  const failures = await failuresOf(stateMachineContract(open, COMMANDS));
+  expectOnly("restore has thrown, although its body is a whole snapshot (Error: syntax error)", failures);
+});
+
 test("old rows that a restore keeps are found although both halves have the same keys", async () => {
   const open = (dir: string): TallyMachine => new TallyMachine(jsonFile(dir), "keeps old rows in restore");
   const commands = [..."abab"].map((key) => Buffer.from(key));
