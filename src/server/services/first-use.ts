@@ -148,6 +148,6 @@ export function requireReaders(members: readonly MemberFormat[], format: number)
   }
   throw new ServiceError(
     "unsupported",
-    `node ${id} runs an older version, which cannot read this write: upgrade every node first`,
+    `node ${id} runs an older version of this program, which cannot read command format ${format}: upgrade every node first`,
   );
 }
