@@ -2,7 +2,7 @@
 // with an ErrorDetail. This adds the errors of listeners and proxies, which have only a code, and those that no replica can have.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { FailureDetail_Kind } from "../gen/raftnode/database_pb.js";
+import { FailureDetail_Kind } from "../gen/raftnode/common_pb.js";
 import { HANDLER_FAILED } from "../protocol/command-errors.js";
 import { errorDetail } from "../protocol/connect-errors.js";
 import { failureKind } from "../rpc/failure-detail.js";

@@ -2,7 +2,7 @@
 // retry them only without it.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { FailureDetail_Kind, FailureDetailSchema } from "../gen/raftnode/database_pb.js";
+import { FailureDetail_Kind, FailureDetailSchema } from "../gen/raftnode/common_pb.js";
 
 /** The messages of connect-es, which sends no detail. */
 const TEXTS: readonly (readonly [RegExp, FailureDetail_Kind])[] = [

@@ -247,7 +247,7 @@ test("raft-node/runtime loads only the library", () => {
   const sources: string[] = JSON.parse(project.node("sources.js"));
   expect(sources).toContain("raft/runtime/raft-node.ts");
   const library =
-    /^(raft\/|rpc\/|util\/|gen\/(eraftpb|service|records\/raft|raftnode\/(admin|calls|common|database|metrics))_pb)/;
+    /^(raft\/|rpc\/|util\/|gen\/(eraftpb|service|records\/raft|raftnode\/(admin|calls|common|metrics))_pb)/;
   expect(sources.filter((path) => !library.test(path))).toEqual([]);
 });
 

@@ -12,7 +12,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file raftnode/common.proto.
  */
 export const file_raftnode_common: GenFile = /*@__PURE__*/
-  fileDesc("ChVyYWZ0bm9kZS9jb21tb24ucHJvdG8SC3JhZnRub2RlLnYxIl4KB1dyaXRlSWQSEQoJY2xpZW50X2lkGAEgASgMEhAKCHNlcXVlbmNlGAIgASgEEhYKDmZpbmlzaGVkX2JlbG93GAMgASgEEhYKDmtub3duX3JldmlzaW9uGAQgASgEImAKEENvbW1hbmRSZWplY3Rpb24SDwoHY29tbWFuZBgBIAEoCRIMCgRjb2RlGAIgASgJEhQKDGRldGFpbHNfanNvbhgDIAEoCRIXCg9kZXRhaWxzX29taXR0ZWQYBCABKAgihAMKC0Vycm9yRGV0YWlsEg4KBnJlYXNvbhgBIAEoCRIRCglsZWFkZXJfaWQYAiABKAQSFgoObGVhZGVyX2FkZHJlc3MYAyABKAkSMQoHb3V0Y29tZRgEIAEoDjIgLnJhZnRub2RlLnYxLkVycm9yRGV0YWlsLk91dGNvbWUSFgoOcmV0cnlfYWZ0ZXJfbXMYBSABKA0SEgoKcmVxdWVzdF9pZBgGIAEoCRIWCgljb25kaXRpb24YByABKAlIAIgBARIVCghvd25lcl9pZBgIIAEoBEgBiAEBEhkKDGxhc3RfZmFpbHVyZRgJIAEoCUgCiAEBImUKB091dGNvbWUSFwoTT1VUQ09NRV9VTlNQRUNJRklFRBAAEhcKE09VVENPTUVfTk9UX0FQUExJRUQQARITCg9PVVRDT01FX1VOS05PV04QAhITCg9PVVRDT01FX0FQUExJRUQQA0IMCgpfY29uZGl0aW9uQgsKCV9vd25lcl9pZEIPCg1fbGFzdF9mYWlsdXJlKnoKD1JlYWRDb25zaXN0ZW5jeRIhCh1SRUFEX0NPTlNJU1RFTkNZX0xJTkVBUklaQUJMRRAAEiEKHVJFQURfQ09OU0lTVEVOQ1lfU0VSSUFMSVpBQkxFEAESIQodUkVBRF9DT05TSVNURU5DWV9MRUFERVJfTEVBU0UQAkJCCgtyYWZ0bm9kZS52MUILQ29tbW9uUHJvdG9QAVoWcmFmdG5vZGUvdjE7cmFmdG5vZGV2MaoCC1JhZnROb2RlLlYxYgZwcm90bzM");
+  fileDesc("ChVyYWZ0bm9kZS9jb21tb24ucHJvdG8SC3JhZnRub2RlLnYxIl4KB1dyaXRlSWQSEQoJY2xpZW50X2lkGAEgASgMEhAKCHNlcXVlbmNlGAIgASgEEhYKDmZpbmlzaGVkX2JlbG93GAMgASgEEhYKDmtub3duX3JldmlzaW9uGAQgASgEImAKEENvbW1hbmRSZWplY3Rpb24SDwoHY29tbWFuZBgBIAEoCRIMCgRjb2RlGAIgASgJEhQKDGRldGFpbHNfanNvbhgDIAEoCRIXCg9kZXRhaWxzX29taXR0ZWQYBCABKAgihAMKC0Vycm9yRGV0YWlsEg4KBnJlYXNvbhgBIAEoCRIRCglsZWFkZXJfaWQYAiABKAQSFgoObGVhZGVyX2FkZHJlc3MYAyABKAkSMQoHb3V0Y29tZRgEIAEoDjIgLnJhZnRub2RlLnYxLkVycm9yRGV0YWlsLk91dGNvbWUSFgoOcmV0cnlfYWZ0ZXJfbXMYBSABKA0SEgoKcmVxdWVzdF9pZBgGIAEoCRIWCgljb25kaXRpb24YByABKAlIAIgBARIVCghvd25lcl9pZBgIIAEoBEgBiAEBEhkKDGxhc3RfZmFpbHVyZRgJIAEoCUgCiAEBImUKB091dGNvbWUSFwoTT1VUQ09NRV9VTlNQRUNJRklFRBAAEhcKE09VVENPTUVfTk9UX0FQUExJRUQQARITCg9PVVRDT01FX1VOS05PV04QAhITCg9PVVRDT01FX0FQUExJRUQQA0IMCgpfY29uZGl0aW9uQgsKCV9vd25lcl9pZEIPCg1fbGFzdF9mYWlsdXJlIr8BCg1GYWlsdXJlRGV0YWlsEi0KBGtpbmQYASABKA4yHy5yYWZ0bm9kZS52MS5GYWlsdXJlRGV0YWlsLktpbmQifwoES2luZBIUChBLSU5EX1VOU1BFQ0lGSUVEEAASGgoWS0lORF9SRVFVRVNUX1RPT19MQVJHRRABEhsKF0tJTkRfUkVTUE9OU0VfVE9PX0xBUkdFEAISEgoOS0lORF9OT19NRU1PUlkQAxIUChBLSU5EX05PVF9FWFBPU0VEEAQqegoPUmVhZENvbnNpc3RlbmN5EiEKHVJFQURfQ09OU0lTVEVOQ1lfTElORUFSSVpBQkxFEAASIQodUkVBRF9DT05TSVNURU5DWV9TRVJJQUxJWkFCTEUQARIhCh1SRUFEX0NPTlNJU1RFTkNZX0xFQURFUl9MRUFTRRACQkIKC3JhZnRub2RlLnYxQgtDb21tb25Qcm90b1ABWhZyYWZ0bm9kZS92MTtyYWZ0bm9kZXYxqgILUmFmdE5vZGUuVjFiBnByb3RvMw");
 
 /**
  * Makes a retried write take effect only once. Every attempt gets the result of the first.
@@ -205,6 +205,69 @@ export enum ErrorDetail_Outcome {
  */
 export const ErrorDetail_OutcomeSchema: GenEnum<ErrorDetail_Outcome> = /*@__PURE__*/
   enumDesc(file_raftnode_common, 2, 0);
+
+/**
+ * Tells apart some errors that have no ErrorDetail.
+ *
+ * @generated from message raftnode.v1.FailureDetail
+ */
+export type FailureDetail = Message<"raftnode.v1.FailureDetail"> & {
+  /**
+   * @generated from field: raftnode.v1.FailureDetail.Kind kind = 1;
+   */
+  kind: FailureDetail_Kind;
+};
+
+/**
+ * Describes the message raftnode.v1.FailureDetail.
+ * Use `create(FailureDetailSchema)` to create a new message.
+ */
+export const FailureDetailSchema: GenMessage<FailureDetail> = /*@__PURE__*/
+  messageDesc(file_raftnode_common, 3);
+
+/**
+ * @generated from enum raftnode.v1.FailureDetail.Kind
+ */
+export enum FailureDetail_Kind {
+  /**
+   * @generated from enum value: KIND_UNSPECIFIED = 0;
+   */
+  UNSPECIFIED = 0,
+
+  /**
+   * A request message exceeds the size limit.
+   *
+   * @generated from enum value: KIND_REQUEST_TOO_LARGE = 1;
+   */
+  REQUEST_TOO_LARGE = 1,
+
+  /**
+   * The handler has run, but its response exceeds the size limit.
+   *
+   * @generated from enum value: KIND_RESPONSE_TOO_LARGE = 2;
+   */
+  RESPONSE_TOO_LARGE = 2,
+
+  /**
+   * The node has no memory for the request message now. Retry later.
+   *
+   * @generated from enum value: KIND_NO_MEMORY = 3;
+   */
+  NO_MEMORY = 3,
+
+  /**
+   * This node does not expose the command, query, view or table. Another node may.
+   *
+   * @generated from enum value: KIND_NOT_EXPOSED = 4;
+   */
+  NOT_EXPOSED = 4,
+}
+
+/**
+ * Describes the enum raftnode.v1.FailureDetail.Kind.
+ */
+export const FailureDetail_KindSchema: GenEnum<FailureDetail_Kind> = /*@__PURE__*/
+  enumDesc(file_raftnode_common, 3, 0);
 
 /**
  * @generated from enum raftnode.v1.ReadConsistency

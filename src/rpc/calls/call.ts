@@ -7,7 +7,7 @@ import {
   invokeUnaryImplementation,
   transformInvokeImplementation,
 } from "@connectrpc/connect/protocol";
-import { FailureDetail_Kind } from "../../gen/raftnode/database_pb.js";
+import { FailureDetail_Kind } from "../../gen/raftnode/common_pb.js";
 import { errorOfKind } from "../failure-detail.js";
 import type { MemoryAccount } from "../memory/memory-budget.js";
 import type { Codec } from "../protocols/codecs.js";

@@ -2,10 +2,10 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import {
-  type DatabaseChangesRequest,
-  type DatabaseChangesResponseSchema,
-  FailureDetail_Kind,
+import { FailureDetail_Kind } from "../../../gen/raftnode/common_pb.js";
+import type {
+  DatabaseChangesRequest,
+  DatabaseChangesResponseSchema,
 } from "../../../gen/raftnode/database_pb.js";
 import { ChangesCompacted, predatesDatabase } from "../../../protocol/command-errors.js";
 import type { FolderRecords } from "../../../protocol/folder-records.js";

@@ -3,8 +3,12 @@
 import { create, fromJson, type JsonValue, type MessageInitShape } from "@bufbuild/protobuf";
 import { type Value, ValueSchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../gen/raftnode/common_pb.js";
-import { DatabaseErrorDetailSchema, FailureDetail_Kind } from "../../../gen/raftnode/database_pb.js";
+import {
+  ErrorDetail_Outcome,
+  ErrorDetailSchema,
+  FailureDetail_Kind,
+} from "../../../gen/raftnode/common_pb.js";
+import { DatabaseErrorDetailSchema } from "../../../gen/raftnode/database_pb.js";
 import { type ChangesCompacted, HANDLER_FAILED } from "../../../protocol/command-errors.js";
 import type { CommandRejected } from "../../../protocol/command-rejected.js";
 import { errorDetail, NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
