@@ -74,7 +74,10 @@ export function limitToExposed(
   if (access.limitsCallers) return;
   certificates?.requirePeerNames();
   const { token, file } = openLocalToken(options.dataDir, (skipped, reason) =>
-    logger.warn({ needsAction: true }, `the local token ${skipped} is not used: ${reason}`),
+    logger.warn(
+      { needsAction: true },
+      `the local token ${skipped} is not used: ${reason}. Replace it with a copy of a member's local token, or delete it, and restart`,
+    ),
   );
   if (file === undefined) {
     logger.warn(

@@ -77,6 +77,19 @@ test.runIf(hasModes).for(["a token", "another text"])(
   },
 );
 
+test.runIf(hasModes)("a link whose target is missing is named, and serves once the target is there", () => {
+  useHome();
+  const { token, file = "" } = openLocalToken(temporaryFolder());
+  const target = join(temporaryFolder(), "target");
+  rmSync(file);
+  symlinkSync(target, file);
+  const onSkipped = vi.fn();
+  expect(openLocalToken(temporaryFolder(), onSkipped).file).not.toBe(file);
+  expect(onSkipped.mock.calls).toEqual([[file, "it links to a file that does not exist"]]);
+  writeFileSync(target, token);
+  expect(openLocalToken(temporaryFolder())).toEqual({ token, file });
+});
+
 test.runIf(process.geteuid?.() === 0)(
   "root's token is used, and another user's is named with its owner",
   () => {
