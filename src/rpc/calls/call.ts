@@ -113,8 +113,10 @@ export class CallSteps {
       Math.max(readMaxBytes, isTrusted ? this.settings.maxBytes : 0, MAX_UNAUTHENTICATED_BYTES);
     const decodedBytes = codec.decodedBytes(route.spec.method.input, bytes, maxDecodedBytes);
     if (decodedBytes > maxDecodedBytes) {
-      const problem = `the request is malformed or has too many fields: decoding it could take more than ${maxDecodedBytes} bytes`;
-      throw new ConnectError(problem, Code.ResourceExhausted);
+      const problem =
+        `the request is malformed or has too many fields: decoding it could take more than ${maxDecodedBytes} bytes. ` +
+        "Send fewer fields, or pack them into one string, such as a database's input_text";
+      throw errorOfKind(FailureDetail_Kind.REQUEST_TOO_LARGE, problem);
     }
     this.releaseMessage();
     const messageBytes = HANDLER_BYTES + this.headerBytes + decodedBytes;

@@ -62,7 +62,7 @@ describe.each(PROTOCOLS)("%s", (_, protocol) => {
     const { open, served } = nodeWith();
     const nested = `{"unknown":${"[".repeat(20_000)}${"]".repeat(20_000)}}`;
     const body = bodyOf(protocol, Buffer.alloc(60_000, Buffer.from([0xf8, 0x07, 0])), nested);
-    expect(textOf(await open(protocol).finish(body))).toContain("too many fields");
+    expect(textOf(await open(protocol).finish(body))).toMatch(/too many fields.*Send fewer/);
     expect(served).toEqual([]);
   });
 });

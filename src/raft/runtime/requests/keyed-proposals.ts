@@ -178,8 +178,8 @@ function pendingKey(tag: Uint8Array): number {
 
 function otherBytes({ index }: Receipt): RaftNodeError {
   return invalid(
-    `this idempotencyKey was used for another command, at index ${index}: use a new key for each command. If a retry ` +
-      "contains another time or random value, pass the bytes that it repeats as fingerprint",
+    `this idempotencyKey was used for another command, at index ${index}: use a new key for each command. A retry must ` +
+      "have the same bytes, including any time or random value, unless the node's program passes a fingerprint to write",
   );
 }
 
