@@ -97,7 +97,7 @@ export const CommandRejectionSchema: GenMessage<CommandRejection> = /*@__PURE__*
   messageDesc(file_raftnode_common, 1);
 
 /**
- * Details attached to every error that these services return deliberately.
+ * Details attached to the errors that these services return deliberately, except those with a CommandRejection or a FailureDetail.
  *
  * @generated from message raftnode.v1.ErrorDetail
  */
