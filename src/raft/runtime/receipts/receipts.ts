@@ -26,6 +26,8 @@ const MIN_PAGE_MS = 25;
 /** A receipt waits this long for a write of its group, and as long again for one of any group, before it gets its own. */
 const WRITE_DELAY_MS = 250;
 const MAX_UNFLUSHED_BYTES = 4 * 1024 * 1024;
+/** With few writes, each receipt has its own page. A batch of too many pages would block the event loop, however small they are. */
+const MIN_PAGE_WEIGHT = 2 * 1024;
 const EXPIRED_PAGES_PER_STEP = 512;
 const MIN_EXPIRY_DELAY_MS = 1_000;
 
@@ -150,7 +152,7 @@ export class Receipts {
       if (page.last > index) continue;
       page.timeMs += this.#nowMs;
       tables.put(block.readUInt8(0), page);
-      this.#unflushedBytes += block.length;
+      this.#unflushedBytes += Math.max(block.length, MIN_PAGE_WEIGHT);
       if (this.#unflushedBytes >= MAX_UNFLUSHED_BYTES) await this.#flush();
     }
     this.#through = Number(index);

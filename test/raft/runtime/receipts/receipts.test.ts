@@ -177,3 +177,22 @@ describe("a snapshot", () => {
     expect(Buffer.concat(await collect(machineChunks(Readable.from(chunks))))).toEqual(state);
   });
 });
+
+test("the many small pages of a group with rare keys are imported in several batches", async () => {
+  const count = 2_500;
+  const sender = new Node();
+  for (let index = 1; index <= count; index += 1) {
+    const entry = newNormalEntry(1n, BigInt(index), Buffer.from("command"));
+    sender.receipts.applied({ ...entry, context: tagFor(`key ${index}`) }, undefined);
+    sender.receipts.seal();
+  }
+  const countsAtFlush: number[] = [];
+  const store: MemoryReceipts = new MemoryReceipts(async () => {
+    countsAtFlush.push(receipts.count);
+    store.takeChanges()();
+  });
+  const receipts: Receipts = new Receipts(store, sender.clock);
+  await receipts.import(BigInt(count), Readable.from([await sender.snapshot(count)]));
+  expect(receipts.count).toBe(count);
+  expect(countsAtFlush.filter((each) => each > 0 && each < count)).not.toEqual([]);
+});
