@@ -2,12 +2,14 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { inspect } from "node:util";
 import { fromJson, type JsonValue } from "@bufbuild/protobuf";
 import { ValueSchema } from "@bufbuild/protobuf/wkt";
-import { createClient } from "@connectrpc/connect";
+import { ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, test } from "vitest";
 import { z } from "zod";
+import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../src/gen/raftnode/common_pb.js";
 import { DatabaseService } from "../../src/gen/raftnode/database_pb.js";
 import { defineDatabase, defineMachine, type Machine } from "../../src/index.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
@@ -80,6 +82,41 @@ test("an identical request of another tenant is refused, and a retry with other 
   expect(await sendJson(address, {}, { tenant: "a" })).toBe('"a"');
   await expect(sendJson(address, {}, { tenant: "b" })).rejects.toThrow(REFUSAL);
   expect(await sendJson(address, {}, { tenant: "a", attempt: "2" })).toBe('"a"');
+});
+
+test("a retry through a proxy that numbers its requests gets its result, although the hook adds the time", async () => {
+  const input = z.object({ tenant: z.string(), at: z.number() });
+  let at = 0;
+  const { endpoints } = await startCluster(1, {
+    machine: defineDatabase({ tables: {}, commands: { add: { input, apply: (_, given) => given.at } } }),
+    expose: {
+      commands: ["add"],
+      authorize: ({ headers }) => ({ input: { tenant: headers.get("tenant"), at: ++at } }),
+    },
+  });
+  const [address = ""] = endpoints;
+  const first = await sendJson(address, {}, { tenant: "a", "x-request-id": "1" });
+  expect(await sendJson(address, {}, { tenant: "a", "x-request-id": "2" })).toBe(first);
+  await expect(sendJson(address, {}, { tenant: "b", "x-request-id": "1" })).rejects.toThrow(REFUSAL);
+});
+
+test("a hook that prints and copies all headers tells two callers apart, and the refused one learns no outcome", async () => {
+  const input = z.object({ tenant: z.string() });
+  const { endpoints } = await startCluster(1, {
+    machine: defineDatabase({ tables: {}, commands: { add: { input, apply: (_, { tenant }) => tenant } } }),
+    expose: {
+      commands: ["add"],
+      authorize: ({ headers }) =>
+        inspect(headers).includes("tenant") && { input: { tenant: new Headers(headers).get("tenant") } },
+    },
+  });
+  const [address = ""] = endpoints;
+  await sendJson(address, {}, { tenant: "a" });
+  const error = ConnectError.from(
+    await sendJson(address, {}, { tenant: "b" }).catch((thrown: unknown) => thrown),
+  );
+  expect(error.message).toContain(REFUSAL);
+  expect(error.findDetails(ErrorDetailSchema)).toMatchObject([{ outcome: ErrorDetail_Outcome.UNKNOWN }]);
 });
 
 test("an identical request with another token is refused without a hook too", async () => {

@@ -7,7 +7,7 @@
 
 import { CommandFailed } from "../../protocol/command-errors.js";
 import { CommandRejected, type RejectionParts } from "../../protocol/command-rejected.js";
-import type { WriteId } from "../../protocol/sessions.js";
+import { REUSED_ID, type WriteId } from "../../protocol/sessions.js";
 import { WriteSequence } from "../../protocol/write-sequence.js";
 import { maxOf } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
@@ -235,7 +235,8 @@ export function resultOf(
         );
       throw new CommandFailed(name, submitter.explainFailure?.(name, text) ?? text);
     case Outcome.invalid:
-      throw new RaftNodeError("invalidArgument", text, { outcome: earlier });
+      // The first use of the ID may have been an attempt of this call that a proxy has resent.
+      throw new RaftNodeError("invalidArgument", text, { outcome: text === REUSED_ID ? "unknown" : earlier });
     case Outcome.displaced:
       throw outcomeDisplaced(earlier !== "notApplied");
     default:

@@ -21,6 +21,7 @@ import { findDroppedField, type InputParser } from "./dropped-fields.js";
 import { copyWith, isRecord, sentInput, valueAt } from "./hook-fields.js";
 import type { RemoteCall } from "./remote-call.js";
 import { refusal } from "./remote-output.js";
+import { SeenHeaders } from "./seen-headers.js";
 
 const TYPE_NAME = "$typeName";
 const MADE_UP = "raft-node checks whether a caller can set this field";
@@ -52,6 +53,7 @@ export interface AllowedCall {
   readonly input: unknown;
   /** The time that the hook has left of the call's deadline. */
   readonly deadlineMs: number;
+  readonly seenHeaders: Pick<SeenHeaders, "text">;
 }
 
 /** A hook may derive the names of fields from its caller's data. */
@@ -80,7 +82,9 @@ export class Authorizer {
     decode = (): { readonly value: unknown } => ({ value: action.input }),
   ): Promise<AllowedCall> {
     const subject = `${action.kind} ${action.name}`;
-    const { verdicts, deadlineMs } = await this.#ask([action], context, async (given, call) => {
+    const seenHeaders = new SeenHeaders(context.requestHeader);
+    const headers = action.kind === "command" ? seenHeaders.watchedCopy() : context.requestHeader;
+    const { verdicts, deadlineMs } = await this.#ask([action], context, headers, async (given, call) => {
       const verdict = given === true ? { input: action.input } : given;
       // A further field, as in `{ allow: false, input }`, suggests that the hook means something else.
       if (!isObject(verdict) || !("input" in verdict) || Object.keys(verdict).length !== 1)
@@ -89,7 +93,7 @@ export class Authorizer {
         await this.#requireEffect(call, sentInput(decode().value, action.input), verdict.input, parser);
       return verdict.input;
     });
-    return { input: verdicts[0], deadlineMs };
+    return { input: verdicts[0], deadlineMs, seenHeaders };
   }
 
   /** Refuses the allowed input if a field of the hook would not restrict the caller. */
@@ -120,7 +124,12 @@ export class Authorizer {
   async allowedTables(tables: ReadonlySet<string>, context: HandlerContext): Promise<ReadonlySet<string>> {
     const actions = [...tables].map((name): Action => ({ kind: "changes", name, input: undefined }));
     // A hook that returns `{ input }` wants to restrict its caller, but a feed would show every row.
-    const { verdicts } = await this.#ask(actions, context, (result) => result === true);
+    const { verdicts } = await this.#ask(
+      actions,
+      context,
+      context.requestHeader,
+      (result) => result === true,
+    );
     const allowed = [...tables].filter((_, at) => verdicts[at]);
     if (allowed.length === 0) throw denied("this caller may not follow the changes of any table");
     return new Set(allowed);
@@ -130,13 +139,14 @@ export class Authorizer {
   #ask<Verdict>(
     actions: readonly Action[],
     context: HandlerContext,
+    headers: Headers,
     interpret: (result: unknown, call: Call) => Verdict | Promise<Verdict>,
   ): Promise<{ readonly verdicts: readonly Verdict[]; readonly deadlineMs: number }> {
     const { replica } = this;
     return replica.calls.own(context, async ({ deadlineMs: limitMs = 0 }) => {
       const startedMs = clock.nowMs();
-      const headers = context.requestHeader;
-      const origin: CallOrigin = { caller: this.#callerOf(headers), headers, group: replica.groupId };
+      const caller = this.#callerOf(context.requestHeader);
+      const origin: CallOrigin = { caller, headers, group: replica.groupId };
       const asked = actions.map(async (action) => {
         const call = { ...origin, ...action };
         return interpret(await this.#verdictOf(call), call);

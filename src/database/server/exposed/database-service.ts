@@ -23,7 +23,6 @@ import type { StateReadOptions } from "../../../raft/routing/local-client.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import { responseMemoryOf } from "../../../rpc/memory/reservation.js";
-import { EXPECTED_CLUSTER_HEADER } from "../../../rpc/wire/headers.js";
 import { lazyContextOf } from "../../../server/services/leader/lazy-call-context.js";
 import type { LeaderCalls } from "../../../server/services/leader/leader-calls.js";
 import { explainAbort } from "../../../server/services/leader/rpc-request.js";
@@ -61,15 +60,6 @@ import {
   withIssues,
 } from "./remote-output.js";
 import { unknownFieldError } from "./unknown-fields.js";
-
-/** They differ between the attempts of one call, and do not identify a caller. */
-const HEADERS_OF_ATTEMPT = new Set([
-  "connect-timeout-ms",
-  "grpc-timeout",
-  "content-length",
-  "traceparent",
-  EXPECTED_CLUSTER_HEADER,
-]);
 
 /** The part of a group that this service uses. */
 export interface ExposedReplica extends FeedSource, AuthorizingReplica, ViewingReplica {
@@ -347,9 +337,7 @@ function fingerprintOfRequest(command: ReceivedCommand): string | undefined {
   const ofSent = fingerprintOfInput(subject, isAsSent ? input.value : jsonOf(request));
   if (allowed === undefined || ofSent === undefined) return ofSent;
   // The log does not have the client's id, so its readers cannot guess a password in a header.
-  let seen = Buffer.from(request.id?.clientId ?? []).toString("hex");
-  for (const [name, value] of context.requestHeader)
-    if (!HEADERS_OF_ATTEMPT.has(name)) seen += `\n${name}:${value}`;
+  const seen = Buffer.from(request.id?.clientId ?? []).toString("hex") + allowed.seenHeaders.text();
   const ofSeen = fingerprintOfBytes(ofSent, seen);
   return joinHalves(fingerprintOfInput(subject, allowed.input) ?? ofSeen, ofSeen);
 }
