@@ -23,13 +23,13 @@ import { MAX_ZONE_LENGTH } from "../server/host/directory/entries.js";
 import { wasSplitEarlier } from "../server/host/earlier-split.js";
 import { GroupDeletions } from "../server/host/group-deletions.js";
 import { GroupSummaries } from "../server/host/group-summaries.js";
-import { isChildId, newChildId } from "../server/host/groups/child-id.js";
+import { isChildId } from "../server/host/groups/child-id.js";
 import type { GroupView } from "../server/host/groups/group-view.js";
 import { type HostedGroup, HostedGroups } from "../server/host/groups/hosted-groups.js";
 import { LeaderBalance } from "../server/host/groups/leader-balance.js";
 import { ReplicaRequests } from "../server/host/groups/replica-requests.js";
 import { ReplicaRestores } from "../server/host/groups/restore-replica.js";
-import { type Split, splitGroup } from "../server/host/groups/split.js";
+import { idForSplit, type Split, splitGroup } from "../server/host/groups/split.js";
 import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "../server/host/host-services.js";
 import {
   HEALTH_WATCH_PATH,
@@ -155,7 +155,7 @@ export async function startRaftHost<M extends StateMachine>(
       id: host.options.id,
       clusterId: host.options.clusterId,
       createGroup,
-      newChildId: (parent) => newChildId(readGroupId(parent, invalid)),
+      newChildId: (parent) => idForSplit(groups, readGroupId(parent, invalid)),
       splitGroup: (given) => {
         const { parent, id, state } = readSplit(given);
         return splitGroup(host, groups, {
@@ -300,7 +300,9 @@ function serveGroups<M extends StateMachine>(
 function readSplit(options: SplitGroupOptions): Split {
   const { parent, child, state } = options;
   if (child === undefined && "id" in options)
-    throw invalid("the option id of splitGroup is now child: take it from host.newChildId(parent)");
+    throw invalid(
+      "the option id of splitGroup is now child: take it from host.newChildId(parent) before you propose the command",
+    );
   if (state === undefined) throw invalid("state is missing: pass the part of the parent's state that moves");
   return { parent: readGroupId(parent, invalid), id: readGroupId(child, invalid), state };
 }

@@ -206,6 +206,11 @@ export class NodeInternals {
     );
   }
 
+  /** Whether a call of the state machine's `apply` has begun and not ended. */
+  get isApplying(): boolean {
+    return this.#parts.state.applier.applyStartedMs !== undefined;
+  }
+
   /**
    * Starts `task` as a side effect of a command, from inside the state machine's `apply`. Until it has finished, the commands get
    * no response, no others are applied and no snapshot is taken. If it rejects, the node fails as if `apply` had thrown.

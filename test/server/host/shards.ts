@@ -12,8 +12,8 @@ type ShardHost = RaftHost<MemoryStateMachine<Shard>>;
 /** The group that is split off group 1. */
 export const CHILD = newChildId(1n, 2n);
 
-/** The new group for each part, as a corrected program would choose it. */
-export const splitIds = new Map<string, bigint>();
+/** The new group for each part, as a corrected program would choose it. A function is called inside `apply`. */
+export const splitIds = new Map<string, bigint | ((host: ShardHost) => bigint)>();
 
 /** A set of words. The command `split` moves those from "m" on to the group `CHILD`, or the one that `splitIds` names. */
 class Shard implements MemoryState {
@@ -33,9 +33,10 @@ class Shard implements MemoryState {
     const part = this.words.filter((word) => word >= "m");
     const upper = JSON.stringify(part) + " ".repeat(Number(this.host.id) * part.length);
     this.words = this.words.filter((word) => word < "m");
+    const child = splitIds.get(part.join()) ?? CHILD;
     void this.host.splitGroup({
       parent: this.id,
-      child: splitIds.get(part.join()) ?? CHILD,
+      child: typeof child === "function" ? child(this.host) : child,
       state: Buffer.from(upper),
     });
   }

@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { GroupId, NodeId } from "../../../raft/core/types.js";
+import type { GroupId, LogIndex, NodeId } from "../../../raft/core/types.js";
 import {
   type BootstrapId,
   bootstrapIdOf,
@@ -19,6 +19,7 @@ import type { StartedNode } from "../../group/start-node.js";
 import { roleOf } from "../../group-zero.js";
 import { groupFolder } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
+import { newChildId } from "./child-id.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
 export interface ChildGroup {
@@ -42,6 +43,9 @@ export interface Split {
 /** A program may keep its state machines by group id, so the one that only shows an empty state does not get a real group's. */
 const SCRATCH_GROUP = 2n ** 64n - 1n;
 
+/** The ids that were made during a parent's call of `apply` after this index. No command of that call can contain one. */
+const idsOfApply = new WeakMap<StartedNode, { readonly applied: LogIndex; readonly ids: Set<GroupId> }>();
+
 /** Fails a parent whose new group could not be created. Its own files are intact, whatever the cause says. */
 class SplitFailed extends Error {
   override readonly name = "SplitFailed";
@@ -54,6 +58,22 @@ class SplitFailed extends Error {
 /** A state machine that awaits a split may wrap its error. */
 export function isSplitFailure(error: unknown): boolean {
   return error instanceof SplitFailed || (error instanceof Error && error.cause instanceof SplitFailed);
+}
+
+/** See `RaftHost.newChildId`. */
+export function idForSplit<M extends StateMachine>(groups: HostedGroups<M>, parent: GroupId): GroupId {
+  const id = newChildId(parent);
+  const started = groups.find(parent)?.open?.started;
+  if (started?.node.internals.isApplying === true) idsOfThisApply(started).add(id);
+  return id;
+}
+
+function idsOfThisApply(started: StartedNode): Set<GroupId> {
+  const { applied } = started.node;
+  const known = idsOfApply.get(started);
+  const ids = known?.applied === applied ? known.ids : new Set<GroupId>();
+  idsOfApply.set(started, { applied, ids });
+  return ids;
 }
 
 /**
@@ -78,6 +98,8 @@ export function splitGroup<M extends StateMachine>(
     const mustMatch = isFirstApplication(started) || host.splits.isRefused(parent, id);
     const part = digested(split.state);
     const child: ChildGroup = { id, members, bootstrapId: bootstrapIdOfChild(parent, members) };
+    if (idsOfThisApply(started).has(id))
+      await refuse(host, split, "apply has called host.newChildId itself, and each member has another id");
     if ((await split.ownsId?.(child)) === false)
       await refuse(
         host,
@@ -143,7 +165,7 @@ async function refuse({ splits }: HostProcess, { parent, id }: Split, problem: s
   await splits.refuse(parent, id);
   throw new SplitFailed(
     id,
-    `${problem}, so the part that moves would be lost: make apply pass an unused id from host.newChildId for this command, the same on every node, and restart them`,
+    `${problem}, so the part that moves would be lost: if another member has completed this split, start that member and restart this node. If none has, call host.newChildId(${parent}) once, make apply pass that constant for this command on every node, and restart them`,
   );
 }
 

@@ -1,8 +1,12 @@
 // Group splits with learners, members that are down, and restarts, on real LMDB and local HTTP/2.
 
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http2";
 import { join } from "node:path";
+import type { ConnectRouter } from "@connectrpc/connect";
+import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
+import { RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
 import { newChildId } from "../../../../src/server/host/groups/child-id.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { addressesFor } from "../../../support/nodes.js";
@@ -131,15 +135,15 @@ test("a split into the id of a deleted group that lived on other processes fails
 });
 
 test.each([
-  ["that the program has chosen", 9n],
-  ["for another parent", newChildId(2n, 9n)],
+  ["that the program has chosen", 9n, "this id is not from host.newChildId(1)"],
+  ["for another parent", newChildId(2n, 9n), "this id is not from host.newChildId(1)"],
+  ["that apply has made", (host: Process["host"]) => host.newChildId(1), "each member has another id"],
 ])(
   "a split into an id %s creates no group, and completes once it has an id of the library",
-  async (_, id) => {
+  async (_, id, problem) => {
     const { voter } = await parentWithLearners(0);
     splitIds.set("z", id);
     onTestFinished(() => splitIds.clear());
-    const problem = "this id is not from host.newChildId(1)";
     await expect(voter.host.group(1)?.write("split")).rejects.toThrow(problem);
     await voter.host.close();
     const { host } = await start(voter.at, voter.dataDir);
@@ -159,6 +163,27 @@ test("a split that version 0.14.0 has applied keeps its id in a replay", async (
   const only = await start(at, releasedFolder("0.14.0", "split"));
   await only.host.group(1)?.write("b");
   expect(wordsOf(only)).toEqual([["a", "b"], ["z"]]);
+});
+
+test("a split keeps the program's id if another member creates the group a moment later", async () => {
+  const { voter, others } = await parentWithLearners(1);
+  const [learner] = others;
+  if (learner === undefined) throw new Error("expected a learner");
+  await learner.host.close();
+  // It responds as a member of version 0.14.0 does, which applies the command after the leader.
+  let probes = 0;
+  const routes = (router: ConnectRouter): ConnectRouter =>
+    router.rpc(RaftHostService.method.probeGroup, ({ group }) => {
+      if (group === 9n) probes += 1;
+      return probes < 3 ? {} : { exists: true, hasInitialState: true };
+    });
+  const server = createServer(connectNodeAdapter({ routes }));
+  server.listen(Number(learner.at.address.split(":")[1]), learner.at.address.split(":")[0]);
+  onTestFinished(() => void server.close());
+  splitIds.set("z", 9n);
+  onTestFinished(() => splitIds.clear());
+  await voter.host.group(1)?.write("split");
+  expect(wordsOf(voter)).toEqual([["a"], ["z"]]);
 });
 
 test("a split outside of a command is rejected", async () => {
