@@ -176,16 +176,22 @@ export class CommandSender {
     return route.retrier.run(request, attempt, release);
   }
 
+  /** No closure here may capture `form`. Its payload can be a copy for the leader, which the backlog has not counted. */
   #propose(request: NumberedCommand, contents: Contents, form: CommandForm): Promise<unknown> {
     const { port, setup, submitter } = this;
     const { name } = contents.command;
-    const fingerprint = form.hasFingerprint ? contents.keyed?.fingerprint : undefined;
-    const id = request.id(maxOf(this.#knownIndex, port.node.commit), fingerprint, form.parsedBy);
+    const { shorter, parsedBy, hasFingerprint } = form;
+    const fingerprint = hasFingerprint ? contents.keyed?.fingerprint : undefined;
+    const id = request.id(maxOf(this.#knownIndex, port.node.commit), fingerprint, parsedBy);
     const entry = encodeCommand(id, setup.nowMs(), contents.key, name, form.payload);
-    const { shorter } = form;
     const retryShorter = (error: unknown): Promise<unknown> => {
       if (shorter === undefined || request.failureOf(error)?.reason !== "tooLarge") throw error;
-      return this.#propose(request, contents, { ...form, payload: shorter, shorter: undefined });
+      return this.#propose(request, contents, {
+        payload: shorter,
+        shorter: undefined,
+        parsedBy,
+        hasFingerprint,
+      });
     };
     // Errors are caught only if there is a shorter form to try, because rethrowing them would make every refusal costly.
     return this.route

@@ -4,11 +4,15 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineDatabase, type RaftNodeError } from "../../../src/index.js";
 import { testCluster } from "../../../src/testing.js";
+import { collectGarbage } from "../../support/garbage.js";
 
 const LARGE = "x".repeat(1024 * 1023);
 const machine = defineDatabase({
   tables: {},
-  commands: { measure: { input: z.string(), apply: (_, text) => text.length } },
+  commands: {
+    measure: { input: z.string(), apply: (_, text) => text.length },
+    measureField: { input: z.object({ text: z.string() }), apply: (_, { text }) => text.length },
+  },
 });
 
 /** Its nodes have room for 64 large commands, which is a third of their heap. */
@@ -47,6 +51,26 @@ test.each([
     expect(await node.commands.measure(LARGE)).toBe(LARGE.length);
   },
 );
+
+test("a command that a follower has forwarded holds its input only once", async () => {
+  await using cluster = await smallCluster();
+  const leader = await cluster.leader();
+  const { commands } = cluster.nodes.find((each) => each !== leader) ?? expect.fail();
+  const heapBytes = (): number => {
+    collectGarbage();
+    return process.memoryUsage().heapUsed;
+  };
+  await commands.measureField({ text: LARGE });
+  const controller = new AbortController();
+  const before = heapBytes();
+  const burst = Array.from({ length: 20 }, () =>
+    commands.measureField({ text: LARGE }, { signal: controller.signal }),
+  );
+  const copies = (heapBytes() - before) / (burst.length * LARGE.length);
+  controller.abort();
+  await Promise.allSettled(burst);
+  expect(copies).toBeLessThan(1.5);
+});
 
 test("a repeated key gets its first result although the node has no room for the command", async () => {
   await using cluster = await smallCluster();
