@@ -125,6 +125,12 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
     });
 }
 
+/** A caller who only followed the advice in `problem` would run the command twice. */
+function resultLost(problem: string): ServiceError {
+  const warning = "The command was applied, so send it again only with the same idempotency key or id";
+  return new ServiceError("answerLost", `${problem}. ${warning}`);
+}
+
 async function runCommand(
   parts: ServiceParts,
   request: DatabaseCommandRequest,
@@ -138,7 +144,7 @@ async function runCommand(
     const resultText = encodeValue(await result);
     const knownIndex = replica.node.commit;
     if (asText) return { resultText, knownIndex };
-    const value = await toValueInTurn(resultText, (problem) => new ServiceError("answerLost", problem));
+    const value = await toValueInTurn(resultText, resultLost);
     return { ...(value && { result: value }), knownIndex };
   } catch (error) {
     if (error instanceof CommandRejected && asText)

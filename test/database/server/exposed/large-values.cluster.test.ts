@@ -130,6 +130,8 @@ test("a result that the heap cannot hold as a Value is refused with the advice t
       reason,
       expect.stringContaining("set as_text"),
     ]);
+    // A caller who follows the advice must know that a new command would run again.
+    expect(error.rawMessage.includes("was applied")).toBe(kind === "command");
     expect((await client[kind]({ ...large, asText: true })).resultText).toHaveLength(200_001);
   }
   expect((await client.query(withText("zeros", 100))).result?.kind.case).toBe("listValue");
