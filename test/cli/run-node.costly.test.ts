@@ -1,6 +1,7 @@
 // `raft-node start` in this process with a fake node: signal handling, how its exit is reported, and cleanup.
 
 import fs from "node:fs";
+import { stripVTControlCharacters } from "node:util";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { LogLevel } from "../../src/cli/config/settings.js";
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
@@ -198,7 +199,7 @@ test.each([
   const shown: string[] = [];
   replace(process.stdout, "isTTY", isTerminal);
   replace(process.stdout, "write", (text: string) => {
-    shown.push(text);
+    shown.push(stripVTControlCharacters(text));
     if (text.includes("listening")) printed.push("listening");
   });
   const { stopsCleanly } = await start("info", asJson);

@@ -37,8 +37,8 @@ interface Scene {
   readonly leader: Station;
   readonly follower: Station;
   readonly blank: Station;
-  /** The index of the next entry. */
-  readonly next: bigint;
+  /** The index of the entry that `noWrite` holds back. */
+  next: bigint;
 }
 
 async function sceneOf(): Promise<Scene> {
@@ -76,7 +76,9 @@ const noState: Obstacle = async ({ leader: { machine } }) => {
   return () => open();
 };
 
-const noWrite: Obstacle = async ({ leader }) => {
+const noWrite: Obstacle = async (scene) => {
+  const { leader } = scene;
+  scene.next = leader.node.applied + 1n;
   return () => void leader.node.propose(COMMAND).catch(() => {});
 };
 
