@@ -18,7 +18,7 @@ export const PARSERS: Readonly<Record<string, readonly string[]>> = {
     "server-stream",
     "stream-window-size",
   ),
-  hpack: http2("header-decoder", "huffman", "request-headers"),
+  hpack: http2("header-decoder", "request-headers"),
   "decoded-size": ["src/rpc/protocols/decoded-size.ts"],
 };
 
