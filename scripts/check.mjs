@@ -56,7 +56,7 @@ const STEPS = [
     run: (backgroundLog) => runTests(name, backgroundLog),
   })),
   stepOf("release", "release", checkLastRelease),
-  { ...stepOf("site", "site", buildSite), beside: "release" },
+  { ...stepOf("site", "site", buildSite), beside: "browser" },
 ];
 const NAMES = [...new Set(STEPS.map(({ name }) => name))];
 
