@@ -284,6 +284,26 @@ test("a second rebuild at the same index replaces the snapshot that was taken in
   }
 });
 
+test("a second rebuild at the same index succeeds while a snapshot is being taken", async () => {
+  const { group, follower } = await start();
+  const { node, machine } = group.at(follower);
+  damageInPlace(group, follower);
+  await run(group, node.rebuildState({ force: true }));
+  damageInPlace(group, follower);
+  const { open, opened } = gate();
+  const snapshot = machine.snapshot.bind(machine);
+  machine.snapshot = async () => {
+    const pinned = await snapshot();
+    return { ...pinned, write: (sink) => opened.then(() => pinned.write(sink)) };
+  };
+  const taken = node.takeSnapshot();
+  const rebuilt = node.rebuildState({ force: true });
+  await group.clock.advance(ELECTION_MS);
+  open();
+  await run(group, Promise.all([taken, rebuilt]));
+  expectRepaired(group, follower);
+});
+
 test("without a majority that agrees, all report it and keep serving until one is chosen by force", async () => {
   const { group, leader, follower, other } = await start();
   await damage(group, follower, other);
