@@ -281,10 +281,12 @@ export class Nemesis {
   /**
    * Empties or rolls back a disk, but only if every other member would detect it. They detect an empty disk if they know the old
    * folder, and an older copy if they have seen a later term. Without pre-vote, a rolled-back node could reach that term again by
-   * itself.
+   * itself, and two emptied nodes that campaign look like another cluster.
    */
   #forget(host: Host): boolean {
     const { operator, hosts, swarm } = this.world;
+    const isOneUndetected = hosts().some(({ hasLostData, state }) => hasLostData && state !== "lost");
+    if (isOneUndetected && swarm.raft.preVote !== true) return false;
     const membership = operator.leader()?.up?.node.membership;
     const others = hosts().filter((other) => other !== host && !other.isLost);
     const members = others.filter(({ id }) => membership !== undefined && isMember(membership, id));
