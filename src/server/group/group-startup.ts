@@ -41,6 +41,8 @@ export interface GroupBootstrap {
   readonly stateId?: string | undefined;
   /** The members are the parent's. After a recovery, one of them can have the address of a lost one. */
   readonly isSplit?: boolean | undefined;
+  /** The jumps that the parent has yet to make after a recovery. The lost nodes may have used the new group's indexes too. */
+  readonly pendingJumps?: number | undefined;
   /** A `state` from a backup ends with this entry, and its group begins in `currentTerm`. */
   readonly position?:
     | { readonly index: LogIndex; readonly term: Term; readonly currentTerm: Term }

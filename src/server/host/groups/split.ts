@@ -14,7 +14,7 @@ import { invalid } from "../../../raft/runtime/errors.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
 import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import { messageOf } from "../../../util/thrown.js";
-import type { SnapshotBody } from "../../group/group-startup.js";
+import type { GroupBootstrap, SnapshotBody } from "../../group/group-startup.js";
 import type { StartedNode } from "../../group/start-node.js";
 import { roleOf } from "../../group-zero.js";
 import { groupFolder } from "../../process/host-folder.js";
@@ -106,7 +106,8 @@ export function splitGroup<M extends StateMachine>(
         split,
         `this id is not from host.newChildId(${parent}), and another group may have it`,
       );
-    await createChild(host, groups, { ...split, state: part.body }, members);
+    const { pendingJumps } = started.node.membership;
+    await createChild(host, groups, { ...split, state: part.body }, { members, pendingJumps });
     if (!mustMatch) return;
     if (!isOwnChild(host, groups, split, child))
       await refuse(host, split, "another group has or had this id");
@@ -198,11 +199,11 @@ async function createChild<M extends StateMachine>(
   { logs, groupLoggers }: HostProcess,
   groups: HostedGroups<M>,
   { parent, id, state }: Split,
-  members: readonly InitialMember[],
+  inherited: Pick<GroupBootstrap, "members" | "pendingJumps">,
 ): Promise<void> {
   if (logs.isRemoved(id) || groups.isDeleted(id)) return;
   try {
-    await groups.open(id, { members, state, stateId: splitStateId(parent), isSplit: true });
+    await groups.open(id, { ...inherited, state, stateId: splitStateId(parent), isSplit: true });
   } catch (error) {
     // Once the new group's state is on disk, its failure does not fail the parent.
     const isOwnFailure = groups.find(id)?.state === "failed" && logs.hasStarted(id);

@@ -7,6 +7,7 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
+import { SKIPPED_INDEXES } from "../../../../src/raft/runtime/snapshots/skipped-indexes.js";
 import { newChildId } from "../../../../src/server/host/groups/child-id.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { addressesFor } from "../../../support/nodes.js";
@@ -69,6 +70,28 @@ test("a group splits although a recovery has given its voter the address of a lo
   const moved = await start({ ...voter.at, address }, voter.dataDir);
   await moved.host.group(1)?.write("split");
   expect(wordsOf(moved)).toEqual([["a"], ["z"]]);
+});
+
+test("a group that is first split off after a recovery skips the indexes of its lost writes", async () => {
+  const { voter } = await parentWithLearners(0);
+  const obstacle = join(voter.dataDir, "groups", `${CHILD}`);
+  // The survivor has the command in its log, but not the new group.
+  mkdirSync(join(voter.dataDir, "groups"), { recursive: true });
+  writeFileSync(obstacle, "not a folder");
+  await expect(voter.host.group(1)?.write("split")).rejects.toThrow();
+  await voter.host.close();
+  rmSync(obstacle);
+  const ids = ["--confirm", "shards", "--new-cluster-id", "recovered"];
+  const recovery = await runInProcess("recover", voter.dataDir, ...ids, "--restored-before", "1");
+  expect(recovery.status, recovery.notes).toBe(0);
+  const recovered = await start(voter.at, voter.dataDir, "recovered");
+  await recovered.host.group(1)?.write("b");
+  const { index = 0n } = (await recovered.host.group(CHILD)?.write("y")) ?? {};
+  expect(index / SKIPPED_INDEXES).toBe(2n);
+  expect(wordsOf(recovered)).toEqual([
+    ["a", "b"],
+    ["z", "y"],
+  ]);
 });
 
 test("a split that cannot be saved is not acknowledged, and completes after a restart", async () => {
