@@ -4,6 +4,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { expect, test, vi } from "vitest";
 import { KvResultSchema, SessionProblem } from "../../../src/gen/records/store_pb.js";
+import { REUSED_ID } from "../../../src/protocol/sessions.js";
 import { encodeCompact } from "../../../src/store/kv/commands/kv-command.js";
 import { KvWriter, type KvWriterOptions } from "../../../src/store/kv/kv-writer.js";
 import { KvLeases } from "../../../src/store/kv/metadata/kv-leases.js";
@@ -28,6 +29,7 @@ function writerOf(result: Result, formats: KvWriterOptions["formats"] = { requir
 
 test.each<[string, Result, object]>([
   ["is invalid", { rejected: "nonsense" }, { code: "invalidArgument", message: "nonsense" }],
+  ["has a used id", { rejected: REUSED_ID }, { code: "invalidArgument", outcome: "unknown" }],
   ["is over a limit", { overLimit: "too many" }, { code: "tooLarge", message: "too many" }],
   [
     "names an unknown lease",
