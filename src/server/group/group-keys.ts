@@ -19,6 +19,7 @@ const OBSTACLE_VALID_MS = 250;
 
 export class GroupKeys implements KeyedWrites {
   readonly receipts: Receipts;
+  readonly mayHaveMissedKeys: boolean;
   #survey: Promise<string | undefined> | undefined;
   #validUntilMs = Number.POSITIVE_INFINITY;
 
@@ -31,6 +32,7 @@ export class GroupKeys implements KeyedWrites {
       WithInternals<"isActive">,
   ) {
     this.receipts = new Receipts(store, host.clock);
+    this.mayHaveMissedKeys = host.logUpgrade.hadOlderFormat;
   }
 
   findObstacle(): Promise<string | undefined> {

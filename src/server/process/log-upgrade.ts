@@ -33,6 +33,8 @@ const FIRST_DELAY_MS = 100;
 const MAX_DELAY_MS = 5_000;
 
 export class LogUpgrade {
+  /** Whether version 0.14.0 could open the file when this process started, and so may have been the last to run on it. */
+  readonly hadOlderFormat: boolean;
   #delayMs = FIRST_DELAY_MS;
   /** The node that has prevented the last attempt. It is asked first, so that a long wait costs one call each time. */
   #obstacle: NodeId | undefined;
@@ -40,7 +42,9 @@ export class LogUpgrade {
   #isStopped = false;
   #nodes: (() => Iterable<Peer>) | undefined;
 
-  constructor(private readonly host: UpgradeHost) {}
+  constructor(private readonly host: UpgradeHost) {
+    this.hadOlderFormat = !host.logs.hasNewestFormat;
+  }
 
   /**
    * Call this once the groups in the folder are open.

@@ -7,7 +7,12 @@ import { expect, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../../src/admin/backup/backups.js";
 import { RaftClientService } from "../../../src/gen/raftnode/client_pb.js";
 import { clientRoutes } from "../../../src/index.js";
+import { newHardState, newNormalEntry } from "../../../src/raft/core/messages.js";
+import { bootstrapRecord } from "../../../src/raft/runtime/bootstrap/initialize.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
+import { digestOf, tagOf } from "../../../src/raft/runtime/receipts/tag.js";
+import { GroupLogs } from "../../../src/raft/storage/group-logs.js";
+import { logFolder } from "../../../src/server/process/host-folder.js";
 import { transportTo } from "../../support/calls.js";
 import { ListMachine } from "../../support/list-machine.js";
 import { addressesFor, quickOptions, startHost, startNode } from "../../support/nodes.js";
@@ -76,6 +81,35 @@ test.each(["in memory", "on disk"])(
     expect(restored.stateMachine.list).toEqual(["a", "c"]);
   },
 );
+
+test("a node knows a key that a version without receipts has applied, also after a restart", async () => {
+  const members = await addressesFor(1);
+  const dataDir = temporaryFolder();
+  const logs = await GroupLogs.open({
+    dir: logFolder(dataDir),
+    clusterId: "test",
+    nodeId: 1n,
+    keepsFormat: true,
+  });
+  const log = await logs.openGroup(0n, { bootstrap: bootstrapRecord(members) });
+  const context = tagOf(KEY.idempotencyKey, digestOf("a"), false);
+  const entry = { ...newNormalEntry(1n, 2n, Buffer.from("a")), context };
+  await log.append({
+    snapshot: undefined,
+    entries: [entry],
+    hardState: newHardState(1n, 0n, 2n),
+    mustSync: true,
+  });
+  await logs.close();
+  const disk = new Map<string, Uint8Array>();
+  new ListMachine(disk).apply([entry], entry.index);
+  const options = { ...quickOptions(members), dataDir, stateMachine: () => new ListMachine(disk) };
+  for (const _ of [1, 2]) {
+    await using node = await startNode(members[0], options);
+    await expect(node.write("a", KEY)).rejects.toThrow("has already run");
+    expect(node.stateMachine.list).toEqual(["a"]);
+  }
+});
 
 test("each group of a node has its own keys", async () => {
   const members = await addressesFor(1);

@@ -7,6 +7,8 @@ import type { Receipts } from "./receipts.js";
 export interface KeyedWrites {
   /** The node opens and halts them. */
   readonly receipts: Receipts;
+  /** Whether a version that keeps no receipts may have applied entries of the log. Default false. */
+  readonly mayHaveMissedKeys?: boolean;
   /** Resolves with the reason why some member might keep no receipts, if there is one. It never rejects. */
   findObstacle(): Promise<string | undefined>;
   /** Asks each other member for the result of the command at this index. A member that is down has `none`. */

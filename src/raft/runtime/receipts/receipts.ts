@@ -127,6 +127,12 @@ export class Receipts {
     this.#scheduleExpiry();
   }
 
+  /** Resolves when all receipts are durable. */
+  save(): Promise<void> {
+    this.seal();
+    return this.#flush();
+  }
+
   /** Writes the receipts up to this index as the beginning of a snapshot. */
   async export(index: LogIndex, sink: SnapshotSink): Promise<void> {
     this.seal();

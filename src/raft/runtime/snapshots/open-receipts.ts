@@ -1,4 +1,5 @@
 // Makes the receipts complete before a node starts. A crash may have taken the latest ones, or interrupted those of a snapshot.
+// An older version may have stored none.
 
 import type { Snapshot } from "../../../gen/eraftpb_pb.js";
 import type { Clock } from "../../../util/clock.js";
@@ -8,6 +9,7 @@ import { snapshotPosition } from "../../core/messages.js";
 import { maxOf } from "../../core/types.js";
 import type { ApplyGuard } from "../apply/apply-guard.js";
 import type { SnapshotStore } from "../ports/snapshot-store.js";
+import type { KeyedWrites } from "../receipts/keyed-writes.js";
 import { isKeyed, type Receipts } from "../receipts/receipts.js";
 import { isStateLost, type RecoveryParts } from "./recovery.js";
 import { chunksOf, isBootstrap, openBody } from "./snapshot-bodies.js";
@@ -20,7 +22,8 @@ const SCAN_BYTES = 1024 * 1024;
 const AT_ONCE = { purpose: "other", canAsync: false } as const;
 
 /** Call it after `recover`. @throws InvariantViolation if receipts are lost */
-export async function openReceipts(replica: Replica, receipts: Receipts, clock: Clock): Promise<void> {
+export async function openReceipts(replica: Replica, keys: KeyedWrites, clock: Clock): Promise<void> {
+  const { receipts } = keys;
   // Most groups have nothing to read, and need not wait for their turn.
   const work = receipts.load();
   const first = work.next();
@@ -34,6 +37,15 @@ export async function openReceipts(replica: Replica, receipts: Receipts, clock: 
     );
   }
   if (receipts.hasKeys) await runInBackground(scanLog(replica, receipts), clock);
+  if (!receipts.hasKeys && keys.mayHaveMissedKeys === true) await findMissedKeys(replica, receipts, clock);
+}
+
+/** Version 0.14.0 applies a keyed entry like any other, and leaves no sign that the log has keys. */
+async function findMissedKeys(replica: Replica, receipts: Receipts, clock: Clock): Promise<void> {
+  if (replica.stateMachine.appliedIndex < replica.log.storage.firstIndex()) return;
+  await runInBackground(scanLog(replica, receipts), clock);
+  // Once the file has the newest format, no start searches it again.
+  if (receipts.hasKeys) await receipts.save();
 }
 
 async function finishImport(replica: Replica, receipts: Receipts, isWhole: boolean): Promise<void> {
