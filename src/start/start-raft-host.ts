@@ -29,7 +29,7 @@ import { type HostedGroup, HostedGroups } from "../server/host/groups/hosted-gro
 import { LeaderBalance } from "../server/host/groups/leader-balance.js";
 import { ReplicaRequests } from "../server/host/groups/replica-requests.js";
 import { ReplicaRestores } from "../server/host/groups/restore-replica.js";
-import { idForSplit, type Split, splitGroup } from "../server/host/groups/split.js";
+import { ConstructorGuard, idForSplit, type Split, splitGroup } from "../server/host/groups/split.js";
 import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "../server/host/host-services.js";
 import {
   HEALTH_WATCH_PATH,
@@ -100,6 +100,7 @@ export async function startRaftHost<M extends StateMachine>(
     groupZero: () => opened?.groups.find(GROUP_ZERO)?.open,
   };
   return openProcess(options, processKind, async (host) => {
+    const constructors = new ConstructorGuard();
     const planOf = (id: GroupId): GroupPlan<M> => {
       const own = options.group(id, raftHost);
       // The program may change the object for its next group, while this one is still opening.
@@ -111,7 +112,7 @@ export async function startRaftHost<M extends StateMachine>(
         authorize: Reflect.get(plain, "authorize"),
         expose: Reflect.get(settings, "expose"),
       });
-      return { kind, options: settings };
+      return { kind: constructors.watch(id, kind), options: settings };
     };
     const groups: HostedGroups<M> = new HostedGroups(host, planOf, (id) => directory.isDeleted(id));
     const views = () => groups.listAll().map(viewOf);
@@ -155,7 +156,11 @@ export async function startRaftHost<M extends StateMachine>(
       id: host.options.id,
       clusterId: host.options.clusterId,
       createGroup,
-      newChildId: (parent) => idForSplit(groups, readGroupId(parent, invalid)),
+      newChildId: (parent) => {
+        const id = readGroupId(parent, invalid);
+        constructors.refuseChildId(id);
+        return idForSplit(groups, id);
+      },
       splitGroup: (given) => {
         const { parent, id, state } = readSplit(given);
         return splitGroup(host, groups, {

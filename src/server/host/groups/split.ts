@@ -15,6 +15,7 @@ import type { Membership } from "../../../raft/runtime/membership/membership.js"
 import type { StateMachine } from "../../../raft/runtime/ports/state-machine.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { GroupBootstrap, SnapshotBody } from "../../group/group-startup.js";
+import type { GroupKind } from "../../group/kinds/group-kind.js";
 import type { StartedNode } from "../../group/start-node.js";
 import { roleOf } from "../../group-zero.js";
 import { groupFolder } from "../../process/host-folder.js";
@@ -58,6 +59,32 @@ class SplitFailed extends Error {
 /** A state machine that awaits a split may wrap its error. */
 export function isSplitFailure(error: unknown): boolean {
   return error instanceof SplitFailed || (error instanceof Error && error.cause instanceof SplitFailed);
+}
+
+/** Keeps a state machine from making the id for its split when it is created. Each member would move the part into another group. */
+export class ConstructorGuard {
+  /** The groups whose state machines are being created. */
+  readonly #creating = new Set<GroupId>();
+
+  watch<M extends StateMachine>(id: GroupId, kind: GroupKind<M>): GroupKind<M> {
+    const openStateMachine = async (dir: string): Promise<M> => {
+      this.#creating.add(id);
+      try {
+        return await kind.openStateMachine(dir);
+      } finally {
+        this.#creating.delete(id);
+      }
+    };
+    return { ...kind, openStateMachine };
+  }
+
+  refuseChildId(parent: GroupId): void {
+    if (!this.#creating.has(parent)) return;
+    throw invalid(
+      `the state machine of group ${parent} is being created, and each member would get another id: call ` +
+        `host.newChildId(${parent}) just before you propose a split, and put the id into the command`,
+    );
+  }
 }
 
 /** See `RaftHost.newChildId`. */

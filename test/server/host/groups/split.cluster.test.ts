@@ -179,6 +179,15 @@ test.each([
   },
 );
 
+test("a state machine cannot make the id for its split while it is created", async () => {
+  const [at] = await addressesFor(1);
+  const only: Process = await start(at, undefined, undefined, async () => void only.host.newChildId(1));
+  await expect(only.host.createGroup({ id: 1, members: [at] })).rejects.toThrow(
+    "each member would get another id",
+  );
+  expect(() => only.host.newChildId(1)).not.toThrow();
+});
+
 test("a split that version 0.14.0 has applied keeps its id in a replay", async () => {
   splitIds.set("z", 9n);
   onTestFinished(() => splitIds.clear());
