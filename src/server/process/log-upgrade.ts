@@ -5,6 +5,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { PlacementCenterService } from "../../gen/service_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
+import { FOREIGN_MEMBER } from "../../raft/runtime/receipts/keyed-writes.js";
 import type { GroupLogs } from "../../raft/storage/group-logs.js";
 import { NEWEST_LOG_FORMAT } from "../../raft/storage/log/records/log-format.js";
 import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";
@@ -74,8 +75,7 @@ export class LogUpgrade {
     const obstacles = [...peers].map(async ([id, address]) => {
       const support = await this.#supportOf([id, address]);
       if (support === "older") return `node ${id} runs an older version, so upgrade every node first`;
-      if (support === "foreign" && group.has(id))
-        return `node ${id} is another implementation of Raft, and keeps no receipts`;
+      if (support === "foreign" && group.has(id)) return `node ${id} ${FOREIGN_MEMBER}`;
       if (support !== "silent" || isEnabled) return undefined;
       return `node ${id} does not respond, and may run an older version, so start it or remove it from the cluster`;
     });

@@ -115,19 +115,20 @@ test("a node that waits to be added keeps the format of the last release", async
   expect(await versionIn(dataDir)).toBe(1n);
 });
 
-test.each<{ obstacle: string; routes: (id: bigint) => Routes }>([
+test.each<{ obstacle: string; isLasting?: boolean; routes: (id: bigint) => Routes }>([
   {
     obstacle: "runs an older version",
     routes: (id) => (router) => void router.rpc(RaftMetricsService.method.metrics, () => ({ id })),
   },
   {
     obstacle: "is another implementation",
+    isLasting: true,
     routes: () => (router) => void router.rpc(PlacementCenterService.method.sendRaftMessage, () => ({})),
   },
   { obstacle: "does not respond", routes: () => () => {} },
 ])(
-  "while a member $obstacle, write refuses a key, and ignores that of a call that is never retried",
-  async ({ obstacle, routes }) => {
+  "while a member $obstacle, write refuses a key, and ignores that of a call that is never retried only if an upgrade may be in progress",
+  async ({ obstacle, isLasting = false, routes }) => {
     const members = await addressesFor(3);
     await serveAt(members[2], routes(members[2].id));
     const options = {
@@ -144,10 +145,13 @@ test.each<{ obstacle: string; routes: (id: bigint) => Routes }>([
       signal: new AbortController().signal,
       timeoutMs: () => PATIENT.timeout,
     };
-    await group.write("a", commandOptions(call));
     await expect
       .poll(() => group.write("b", { idempotencyKey: "order-2", deadlineMs: 300 }).catch(String), PATIENT)
       .toContain(`node 3 ${obstacle}`);
-    expect(await group.read(({ text }) => text)).toBe("a");
+    if (isLasting) {
+      const write = () => group.write("a", commandOptions({ ...call, timeoutMs: () => 300 })).catch(String);
+      await expect.poll(write, PATIENT).toContain(`node 3 ${obstacle}`);
+    } else await group.write("a", commandOptions(call));
+    expect(await group.read(({ text }) => text)).toBe(isLasting ? "" : "a");
   },
 );

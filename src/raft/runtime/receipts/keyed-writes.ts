@@ -4,6 +4,9 @@ import type { LogIndex } from "../../core/types.js";
 import type { KnownResult } from "../ports/receipts.js";
 import type { Receipts } from "./receipts.js";
 
+/** The end of the one obstacle that no upgrade removes. */
+export const FOREIGN_MEMBER = "is another implementation of Raft, and keeps no receipts";
+
 export interface KeyedWrites {
   /** The node opens and halts them. */
   readonly receipts: Receipts;
