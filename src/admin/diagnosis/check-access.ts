@@ -7,7 +7,7 @@ import { type Finding, warning } from "./finding.js";
 export function checkOpenAccess(responses: readonly { readonly metrics: MetricsResponse }[]): Finding[] {
   return responses.flatMap(({ metrics: { id, openAccess } }) => {
     if (openAccess === undefined) return [];
-    const says = `${openAccess}, so its callers can read and change all data, whatever expose and allowedOrigins list`;
+    const says = `${openAccess}, so its callers can read and change all data, whatever expose, routes and allowedOrigins allow`;
     return warning("access", `node ${id}`, says, remedy("limitCallers"));
   });
 }

@@ -7,7 +7,7 @@ export const ACCESS_REMEDIES = {
     when: "the callers of `expose` or `allowedOrigins` can reach all data",
     see: "database/clients.md#limit-what-callers-can-do",
     options: () => [
-      option`upgrade all nodes, and restart them one at a time with expose and without access.anonymous`,
+      option`upgrade all nodes, and restart them one at a time with expose or routes, and without access.anonymous`,
       option`give every client and operator a token, and then restart the nodes one at a time with access.tokensFile, without access.anonymous, and with tls.peerNames if they have a CA. Nodes without a CA need access.peerTokenFile, in a restart before that`,
     ],
   },
