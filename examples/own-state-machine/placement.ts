@@ -22,12 +22,12 @@ export type Rows = Database<Uint8Array, string>;
 const ALL_BROKERS = { start: "broker/", end: "broker0" };
 const ALL_TOPICS = { start: "topic/", end: "topic0" };
 
-function getNumber(rows: Rows, key: string): number | undefined {
+export function getNumber(rows: Rows, key: string): number | undefined {
   const value = rows.get(key);
   return value && Number(Buffer.from(value).toString());
 }
 
-function putNumber(rows: Rows, key: string, value: number): void {
+export function putNumber(rows: Rows, key: string, value: number): void {
   rows.putSync(key, Buffer.from(String(value)));
 }
 

@@ -1,6 +1,7 @@
 // Tests the store on real files: alone, and on three nodes whose clock the test ticks by hand.
 
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -17,7 +18,7 @@ import {
 } from "@connectrpc/connect";
 import { stateMachineContract, type TestCluster, type TestNode, testCluster } from "raft-node/testing";
 import { encodeCommand, NEWEST_FORMAT } from "./commands.ts";
-import { OutcomeSchema, PlacementService, RowBatchSchema } from "./gen/placement_pb.ts";
+import { OutcomeSchema, PlacementService, type Row, RowBatchSchema } from "./gen/placement_pb.ts";
 import { trackBrokers } from "./heartbeats.ts";
 import { placement } from "./service.ts";
 import { writeRows } from "./snapshot-body.ts";
@@ -257,6 +258,13 @@ test("reads see the old state until a restore is complete, and a failed one leav
   assert.deepEqual([store.broker(1), store.broker(2)], [undefined, undefined]);
 });
 
+async function rowsOf(store: Store): Promise<Row[]> {
+  const batches = sizeDelimitedDecodeStream(RowBatchSchema, Readable.from(await bodyOf(store)));
+  const all: Row[] = [];
+  for await (const { rows } of batches) all.push(...rows);
+  return all;
+}
+
 test("a log of the first release has the same effect as it had there", async (t) => {
   const store = new Store(newFolder());
   t.after(() => store.close());
@@ -272,12 +280,14 @@ test("a log of the first release has the same effect as it had there", async (t)
     store,
     log.map((hex) => Buffer.from(hex, "hex")),
   );
+  // A node that is rolled back continues with these rows, so they must be exactly those of that release.
+  const hash = createHash("sha256");
+  for (const { key, value } of await rowsOf(store)) hash.update(key).update(value);
+  assert.equal(hash.digest("hex"), "c3b2641ff2241c5ad7bb1833fe52127d6da8c429393d7133918b5e2fdad59ef7");
   await apply(store, [encodeCommand({ case: "allowFormat", value: NEWEST_FORMAT })]);
 
   assert.equal(store.broker(1)?.epoch, 1n);
   assert.deepEqual(store.assignments.of(1), ["x/0", "y/0"]);
-  const contents = store.contents();
-  const keys = Array.from((await contents?.records) ?? [], ([key]) => key);
-  contents?.release?.();
+  const keys = (await rowsOf(store)).map(({ key }) => key);
   assert.deepEqual(keys, ["broker/1", "broker/2", "format", "topic/x", "topic/y"]);
 });
