@@ -124,7 +124,7 @@ async function clusterOf(start: Start, size: number) {
   const at = (id: number): TestAddress => members[id - 1] ?? expect.fail();
   const folder = (name: number | string): string => join(root, String(name));
   const run = (id: number, clusterId: string, dataDir = folder(id)): Promise<Running> =>
-    start(at(id), { ...quickOptions(members), tickIntervalMs: 20, clusterId, dataDir });
+    start(at(id), { ...quickOptions(members), ...(size < 5 && { tickIntervalMs: 20 }), clusterId, dataDir });
   const restore = (clusterId: string, more: { restoredBefore: number; keepIndex?: boolean }) =>
     restoreBackup(folder("backup"), {
       ...more,
