@@ -88,7 +88,7 @@ test("no published file refers to a source map", () => {
 });
 
 test("every entry point loads, and has types for ES modules and CommonJS", () => {
-  const entries = ["", "/core", "/runtime", "/client", "/advanced", "/testing"].map(
+  const entries = ["", "/core", "/runtime", "/client", "/advanced", "/sqlite", "/testing"].map(
     (path) => `raft-node${path}`,
   );
   const imports = entries.map((entry, at) => `export * as entry${at} from "${entry}";\n`).join("");

@@ -11,7 +11,7 @@ function errorOfLoading(file: string, versions: Readonly<Record<string, string>>
   return spawnSync(process.execPath, ["--input-type=module"], { input: program, encoding: "utf8" }).stderr;
 }
 
-test.each(["index.js", "runtime.js", "advanced.js", "testing.js", "cli/main.js"])(
+test.each(["index.js", "runtime.js", "advanced.js", "sqlite.js", "testing.js", "cli/main.js"])(
   "%s refuses an older Node.js",
   (file) => expect(errorOfLoading(file, { node: "24.16.0" })).toContain("this is 24.16.0: upgrade Node.js"),
 );
