@@ -14,6 +14,8 @@ import { messageOf } from "../../util/thrown.js";
 import { memberMetrics } from "./query-peer.js";
 
 const RESPONSE_TIMEOUT_MS = 1_000;
+/** Each format costs a write, so formats that are numbered like dates must not be counted through. */
+const MAX_FORMATS_AT_ONCE = 1_000;
 
 export interface FirstUseOptions {
   readonly client: Pick<LocalClient, "read" | "write">;
@@ -67,14 +69,27 @@ export class FirstUse {
     // A node that lags must not need every member for a format that is in use.
     if (await isAllowed()) return;
     requireReaders(await survey(), format);
-    await client.write(this.#commandFor(format, formats), { essential: true }).catch(rethrowAsNotApplied);
+    for (const command of this.#commandsUpTo(format, formats))
+      await client.write(command, { essential: true }).catch(rethrowAsNotApplied);
     if (!(await isAllowed())) throw this.#blocked(format, "apply must raise allowed at the command of allow");
     logger.info({ format }, "a newer command format is allowed: a release that does not read it will stop");
   }
 
+  /** A release that was rolled back recognises only the command for the format after its own, so none is left out. */
+  #commandsUpTo(format: number, formats: CommandFormats): Uint8Array[] {
+    const { allowed } = formats;
+    const length = format - allowed;
+    if (length > MAX_FORMATS_AT_ONCE) {
+      const rule = `formats are allowed one by one, so number them without gaps, and require at most ${allowed + MAX_FORMATS_AT_ONCE} next`;
+      throw this.#blocked(format, rule);
+    }
+    return Array.from({ length }, (_, position) => this.#commandFor(allowed + position + 1, formats));
+  }
+
   #commandFor(format: number, formats: CommandFormats): Uint8Array {
     try {
-      const command = formats.allow(format);
+      // `allow` may reuse its buffer for the next format.
+      const command = Buffer.from(formats.allow(format));
       // The error of a write does not show whether this check or the node has refused it.
       this.options.checkProposal(command);
       return command;

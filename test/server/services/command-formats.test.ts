@@ -23,13 +23,14 @@ const MEMBERSHIP: Membership = {
 };
 
 interface Setup {
+  readonly newest?: number;
   readonly idAt?: (address: string) => bigint;
   /** Whether it is a user's machine, which has no `enable`. */
   readonly isOwn?: boolean;
   readonly hasFormats?: boolean;
   readonly allowedOnLeader?: number;
   readonly allowed?: number;
-  readonly checkProposal?: () => void;
+  readonly checkProposal?: (command: Uint8Array) => void;
   readonly isAllowIgnored?: boolean;
 }
 
@@ -49,7 +50,7 @@ function monitorOf(reads: Record<string, number | "hangs" | undefined>, setup: S
 
   const proposed: Uint8Array[] = [];
   const formats: CommandFormats = {
-    newest: 3,
+    newest: setup.newest ?? 3,
     get allowed() {
       return allowed;
     },
@@ -187,6 +188,29 @@ test("a format of a user's machine is allowed at its first use, by any node, and
   node.lead(2n);
   await Promise.all([monitor.require(2), monitor.require(2)]);
   expect(proposed).toEqual([Uint8Array.of(2)]);
+});
+
+test.each([
+  [1, [2, 3]],
+  [2, [3]],
+])("the first use of format 3 after format %i allows %j in order", async (allowed, formats) => {
+  const { monitor, proposed } = monitorOf({ 2: 3, 3: 3 }, { isOwn: true, allowed });
+  await monitor.require(3);
+  expect(proposed).toEqual(formats.map((format) => Uint8Array.of(format)));
+});
+
+test("no format on the way is allowed if the command for the required one is refused", async () => {
+  const checkProposal = ([format]: Uint8Array): void => expect(format).toBe(2);
+  const { monitor, proposed } = monitorOf({ 2: 3, 3: 3 }, { isOwn: true, checkProposal });
+  await expect(monitor.require(3)).rejects.toThrow("format 3 is blocked");
+  expect(proposed).toEqual([]);
+});
+
+test("a format that is numbered like a date is refused before anything is written", async () => {
+  const newest = 20_270_101;
+  const { monitor, proposed } = monitorOf({ 2: newest, 3: newest }, { isOwn: true, newest });
+  await expect(monitor.require(newest)).rejects.toThrow("number them without gaps");
+  expect(proposed).toEqual([]);
 });
 
 test.each<[string, Record<string, number | undefined>, object]>([
