@@ -117,7 +117,7 @@ test("until the omitted rows are found, only the ranges that could span one wait
     await expect(queries.count(range, stale)).rejects.toThrow("still being built");
 });
 
-test("while a member has version 0.14.0, the other nodes find the omitted rows by themselves", async () => {
+test("while a member has version 0.14.0, a range that may span an omitted row waits until it is upgraded", async () => {
   const machine = release({ unique: true });
   const cluster = await testCluster({ size: 3, machine, logger: SILENT });
   await cluster.node(1).commands.put(rowsWith("c", 1));
@@ -125,26 +125,16 @@ test("while a member has version 0.14.0, the other nodes find the omitted rows b
   cluster.crash(3);
   const { raft, commands } = await cluster.leader();
   const id = { session: "s".repeat(16), sequence: 1n, finishedBelow: 1n, knownRevision: raft.commit };
-  const declaration = JSON.stringify({ member: "3", indexes: [], backfills: [] });
+  const declaration = JSON.stringify({ member: "3", indexes: [], backfills: ["old"] });
   await cluster.run(
     raft.propose(encodeCommand({ ...id, parsedBy: REQUEST_MARK }, 0, "", "(declare)", declaration)),
   );
   await commands.put([[10, { tenant: "a" }]]);
-  const nodes = [cluster.node(1), cluster.node(2)];
-  for (const { queries, views } of nodes) {
-    await expect(queries.count({ prefix: ["a"] })).rejects.toThrow("would miss the row 10");
-    await expect(views.ofTenant("a")).rejects.toThrow("would miss the row 10");
-    expect(await queries.count({ prefix: ["c"] })).toBe(2);
-  }
-  await expect(commands.erase({ prefix: ["a"] })).rejects.toThrow("would miss the row 10");
-  await commands.put([
-    [10, { tenant: "a", at: 1 }],
-    [11, { tenant: "c" }],
-  ]);
-  for (const { queries } of nodes) {
-    expect(await queries.count({ prefix: ["a"] })).toBe(1);
-    await expect(queries.count({ prefix: ["c"] })).rejects.toThrow("would miss the row 11");
-  }
+  const { queries } = cluster.node(1);
+  await expect(queries.count({ prefix: ["a"] })).rejects.toThrow("a version before 0.15.0: upgrade it");
+  await cluster.restart(3);
+  await expect(queries.count({ prefix: ["a"] })).rejects.toThrow("would miss the row 10");
+  expect(await queries.count({ prefix: ["c"] })).toBe(2);
 });
 
 test("each index of a table finds its own omitted rows", async () => {

@@ -8,14 +8,14 @@ import { copyFile, rm, truncate } from "node:fs/promises";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { describe, expect, test } from "vitest";
+import type { Entry } from "../../../src/gen/eraftpb_pb.js";
 import type { GroupLog } from "../../../src/raft/storage/group-log.js";
-import type { GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
 import { type LoadedFile, loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
 import type { LoadedLog } from "../../../src/raft/storage/log/loading/loaded-log.js";
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { generator } from "./random-writer.js";
-import { entriesOf, openGroup, openGroups, usedFolder, writeOf } from "./support.js";
+import { entriesOf, openGroup, openGroups, singly, usedFolder, writeOf } from "./support.js";
 
 const IDENTITY = { clusterId: "test-cluster", nodeId: 1n };
 const MUTATIONS = Number(process.env["CORRUPTION_MUTATIONS"] ?? 300);
@@ -23,14 +23,14 @@ const TIMEOUT_MS = 240_000 + 200 * MUTATIONS;
 const SEED = Number(process.env["CORRUPTION_SEED"] ?? 1);
 
 const FORMATS = [
-  { format: "newest", keepsFormat: false },
-  { format: "older", keepsFormat: true },
+  { format: "runs", shape: undefined },
+  { format: "single entries", shape: singly },
 ];
 
 test.each(FORMATS)(
-  "a log of the $format format that is truncated at any page is rejected or loses nothing",
-  async ({ keepsFormat }) => {
-    const dir = await usedFolder({ keepsFormat });
+  "a log of $format that is truncated at any page is rejected or loses nothing",
+  async ({ shape }) => {
+    const dir = await usedFolder(shape);
     const file = join(dir, "raft.mdb");
     const whole = `${file}.whole`;
     await copyFile(file, whole);
@@ -49,18 +49,18 @@ test.each(FORMATS)(
 );
 
 /** Creates the same history for groups 0 to 2, with their entries interleaved. */
-async function sharedFolder(options: Partial<GroupLogsOptions>): Promise<string> {
+async function sharedFolder(shape = (entries: Entry[]) => entries): Promise<string> {
   const dir = temporaryFolder();
-  const logs = await openGroups(dir, options);
+  const logs = await openGroups(dir);
   const groups = await Promise.all([0n, 1n, 2n].map((groupId) => openGroup(logs, groupId)));
   const all = (run: (log: GroupLog) => Promise<void>) => Promise.all(groups.map(run));
   for (let batch = 0; batch < 20; batch += 1) {
     const first = 2 + batch * 20;
     await all((log) =>
-      log.append(writeOf(entriesOf(first, first + 19, 1, batch % 5 === 0 ? 6000 : 200), first)),
+      log.append(writeOf(shape(entriesOf(first, first + 19, 1, batch % 5 === 0 ? 6000 : 200)), first)),
     );
   }
-  await all((log) => log.append(writeOf(entriesOf(395, 410, 3), 400, 3)));
+  await all((log) => log.append(writeOf(shape(entriesOf(395, 410, 3)), 400, 3)));
   await all((log) => log.compact(150n));
   await logs.close();
   return dir;
@@ -72,11 +72,11 @@ describe.each(
     // Each mutation takes several times as long here.
     { name: "several groups", folder: sharedFolder, mutations: Math.ceil(MUTATIONS / 3) },
   ].flatMap((kind) => FORMATS.map((format) => ({ ...kind, ...format }))),
-)(`mutated files with $name in the $format format (seed ${SEED})`, ({ folder, mutations, keepsFormat }) => {
+)(`mutated files with $name and $format (seed ${SEED})`, ({ folder, mutations, shape }) => {
   test(
     `${mutations} mutations never yield wrong data or crash lmdb`,
     async () => {
-      const dir = await folder({ keepsFormat });
+      const dir = await folder(shape);
       const pristine = readFileSync(join(dir, "raft.mdb"));
       const expected = summaries(await loadLogFile(join(dir, "raft.mdb"), IDENTITY));
       const file = join(dir, "mutated.mdb");

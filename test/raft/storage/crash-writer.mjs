@@ -159,8 +159,7 @@ const print = (line) => writeSync(1, `${line}\n`);
 
 async function open(dir) {
   const snapshots = await SnapshotFiles.open(join(dir, "snapshots"));
-  const keepsFormat = process.env.WRITER_FORMAT === "older";
-  return { snapshots, logs: await GroupLogs.open({ dir, clusterId: "crash", nodeId: 1n, keepsFormat }) };
+  return { snapshots, logs: await GroupLogs.open({ dir, clusterId: "crash", nodeId: 1n }) };
 }
 
 /** Returns the expected state after the operation whose number the log holds. Throws if the log differs. */

@@ -31,7 +31,6 @@ const WRITER = `
   const log = await LmdbStorage.open({
     dir: process.argv[2], clusterId: "test-cluster", nodeId: 1n,
     snapshots: { latest: () => undefined }, onFatal: (error) => fatal.push(error.code), clock,
-    keepsFormat: process.argv[3] === "older",
   });
   const write = (index) => ({ snapshot: undefined, entries: [entry(index)], hardState: undefined, mustSync: true });
   for (let index = 1n; index <= 5n; index += 1n) await log.append(write(index));
@@ -47,31 +46,23 @@ const WRITER = `
 `;
 
 const FAULTS = [
-  { format: "newest", fault: "flush:1", reason: /Input\/output error/ },
-  { format: "newest", fault: "write:1", reason: /No space left on device/ },
-  { format: "newest", fault: "meta:1", reason: /Input\/output error/ },
-  { format: "older", fault: "flush:1", reason: /Input\/output error/ },
-  { format: "older", fault: "write:1", reason: /No space left on device/ },
-  { format: "older", fault: "meta:1", reason: /Input\/output error/ },
-  { format: "older", fault: "flush:2", reason: /EIO/ },
+  { fault: "flush:1", reason: /Input\/output error/ },
+  { fault: "write:1", reason: /No space left on device/ },
+  { fault: "meta:1", reason: /Input\/output error/ },
 ];
 
 test.for(FAULTS)(
-  "after $fault fails in the $format format, the log rejects appends, loses nothing and can be closed",
-  async ({ format, fault, reason }, { skip }) => {
+  "after $fault fails, the log rejects appends, loses nothing and can be closed",
+  async ({ fault, reason }, { skip }) => {
     const folder = temporaryFolder();
     const library = buildShim(folder);
     if (library === undefined) return skip(NO_SHIM);
     const dir = `${folder}/data`;
-    const run = spawnSync(
-      process.execPath,
-      ["--input-type=module", "-e", WRITER, STORAGE_MODULE, dir, format],
-      {
-        env: shimEnvironment(library, dir, { SHIM_FAIL: fault, SHIM_ARM: `${folder}/armed` }),
-        encoding: "utf8",
-        timeout: 60_000,
-      },
-    );
+    const run = spawnSync(process.execPath, ["--input-type=module", "-e", WRITER, STORAGE_MODULE, dir], {
+      env: shimEnvironment(library, dir, { SHIM_FAIL: fault, SHIM_ARM: `${folder}/armed` }),
+      encoding: "utf8",
+      timeout: 60_000,
+    });
     const output: { outcomes: string[]; fatal: string[]; usedBytes: number } = JSON.parse(run.stdout);
     expect(output.usedBytes).toBeGreaterThan(0);
     expect(output.fatal).toEqual(["writeFailed"]);
@@ -190,7 +181,6 @@ const SLOW_WRITER = `
   const { LmdbStorage } = await import(process.argv[1]);
   const log = await LmdbStorage.open({
     dir: process.argv[2], clusterId: "test-cluster", nodeId: 1n, snapshots: { latest: () => undefined },
-    keepsFormat: process.argv[3] === "older",
     // Without timers, no flush follows a pause.
     clock: { nowMs: () => 0, soon: setImmediate, after: () => () => {} },
   });
@@ -205,7 +195,7 @@ const SLOW_WRITER = `
     });
     print("acked");
   };
-  // The first batch after a start flushes twice in any format.
+  // The first batch after a start flushes twice.
   await append(1n);
   print("begins");
   writeFileSync(SHIM_HOLD, "");
@@ -219,18 +209,13 @@ const SLOW_WRITER = `
   process.exit(0);
 `;
 
-test.for([
-  { format: "newest", commit: ["flush", "meta"] },
-  { format: "older", commit: ["flush", "meta", "flush"] },
-])(
-  "on a slow disk 60 appends share one commit of the $format format, and none is acknowledged before it",
-  async ({ format, commit }, { skip }) => {
-    const steps = stepsOfWriter(SLOW_WRITER, format);
-    if (steps === undefined) return skip(NO_SHIM);
-    const acked = Array.from({ length: 60 }, () => "acked");
-    expect(steps).toEqual([...commit, "acked", ...commit, ...acked]);
-  },
-);
+test("on a slow disk 60 appends share one commit, and none is acknowledged before it", async ({ skip }) => {
+  const commit = ["flush", "meta"];
+  const steps = stepsOfWriter(SLOW_WRITER);
+  if (steps === undefined) return skip(NO_SHIM);
+  const acked = Array.from({ length: 60 }, () => "acked");
+  expect(steps).toEqual([...commit, "acked", ...commit, ...acked]);
+});
 
 /** Pauses after a batch with one flush, or stops. The test decides when time passes. */
 const PAUSING_WRITER = `
@@ -291,7 +276,7 @@ test.for([
 /** Returns the steps between the lines "begins" and "ends", without the writes of data pages. Undefined without the shim. */
 function stepsOfWriter(
   writer: string,
-  argument: string,
+  argument = "",
   settings: Record<string, string> = {},
 ): string[] | undefined {
   const folder = temporaryFolder();

@@ -28,30 +28,28 @@ const SURVIVALS: readonly Survival[] = ["nothing", "everything", "chance"];
 const COMPACTION = { begins: "begins", ends: "ends" };
 const TIMEOUT_MS = 60_000 + CUTS * 500;
 
-test.for(["newest", "older"])(
-  `acknowledged writes in the %s format survive ${CUTS} power cuts (seed ${SEED})`,
-  { timeout: TIMEOUT_MS },
-  async (format, { skip }) => {
-    const journal = await record(LOG_WRITER, [String(SEED), String(OPERATIONS)], { WRITER_FORMAT: format });
-    if (journal === undefined) return skip(NO_SHIM);
-    const folder = temporaryFolder();
-    const checker = spawn(process.execPath, [LOG_WRITER, "check", String(SEED)], {
-      stdio: ["pipe", "pipe", "inherit"],
-    });
-    const responses = createInterface({ input: checker.stdout })[Symbol.asyncIterator]();
-    let last = 0;
-    for await (const { acknowledged, context, image } of cuts(journal, join(folder, "image"), CUTS)) {
-      checker.stdin.write(`${image}\n`);
-      const { value } = await responses.next();
-      const [word, number] = String(value).split(" ");
-      expect(word, `${context}: ${value}`).toBe("opened");
-      expect(Number(number), context).toBeGreaterThanOrEqual(acknowledged);
-      last = Number(number);
-    }
-    checker.stdin.end();
-    expect(last).toBe(OPERATIONS);
-  },
-);
+test(`acknowledged writes survive ${CUTS} power cuts (seed ${SEED})`, { timeout: TIMEOUT_MS }, async ({
+  skip,
+}) => {
+  const journal = await record(LOG_WRITER, [String(SEED), String(OPERATIONS)]);
+  if (journal === undefined) return skip(NO_SHIM);
+  const folder = temporaryFolder();
+  const checker = spawn(process.execPath, [LOG_WRITER, "check", String(SEED)], {
+    stdio: ["pipe", "pipe", "inherit"],
+  });
+  const responses = createInterface({ input: checker.stdout })[Symbol.asyncIterator]();
+  let last = 0;
+  for await (const { acknowledged, context, image } of cuts(journal, join(folder, "image"), CUTS)) {
+    checker.stdin.write(`${image}\n`);
+    const { value } = await responses.next();
+    const [word, number] = String(value).split(" ");
+    expect(word, `${context}: ${value}`).toBe("opened");
+    expect(Number(number), context).toBeGreaterThanOrEqual(acknowledged);
+    last = Number(number);
+  }
+  checker.stdin.end();
+  expect(last).toBe(OPERATIONS);
+});
 
 test(
   `acknowledged snapshots survive a power cut at any step (seed ${SEED})`,
@@ -233,18 +231,14 @@ interface Recording {
 }
 
 /** Runs a writer to completion and records its journal. Returns undefined if the shim is unavailable. */
-async function record(
-  writer: string,
-  args: readonly string[] = [],
-  env: Record<string, string> = {},
-): Promise<Recording | undefined> {
+async function record(writer: string, args: readonly string[] = []): Promise<Recording | undefined> {
   const folder = temporaryFolder();
   const library = buildShim(folder);
   if (library === undefined) return undefined;
   const dir = join(folder, "written");
   const journalFile = join(folder, "journal");
   const run = spawnSync(process.execPath, [writer, dir, ...args], {
-    env: shimEnvironment(library, dir, { ...env, SHIM_JOURNAL: journalFile }),
+    env: shimEnvironment(library, dir, { SHIM_JOURNAL: journalFile }),
     encoding: "utf8",
   });
   expect(run.stderr).toBe("");

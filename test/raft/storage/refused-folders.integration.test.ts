@@ -31,6 +31,7 @@ import {
   openGroup,
   openGroups,
   openLog,
+  singly,
   writeChanges,
   writeOf,
 } from "./support.js";
@@ -226,12 +227,12 @@ function extentOf(boundary: bigint, last: bigint): LogExtent {
   return { boundary: { index: boundary, term: 1n }, last };
 }
 
-async function twoGroups(keepsFormat = false): Promise<string> {
+async function twoGroups(entries = entriesOf(2, 6, 1)): Promise<string> {
   const dir = temporaryFolder();
-  const logs = await openGroups(dir, { keepsFormat });
+  const logs = await openGroups(dir);
   for (const groupId of [0n, 7n]) {
     const log = await openGroup(logs, groupId);
-    await log.append(writeOf(entriesOf(2, 6, 1), 4));
+    await log.append(writeOf(entries, 4));
   }
   await logs.close();
   return join(dir, "raft.mdb");
@@ -271,7 +272,7 @@ test("a truncated record is rejected, and reported by the inspector", async () =
 });
 
 test("an entry with an overlong context is rejected, and reported by the inspector", async () => {
-  const file = await twoGroups(true);
+  const file = await twoGroups(singly(entriesOf(2, 6, 1)));
   const entry = recordsIn(file).find(({ name }) => name.startsWith("entries: ") && name.endsWith("\x03"));
   if (entry === undefined) throw new Error("entry 3 is not in the file");
   const claims = Buffer.from(entry.value);

@@ -107,49 +107,46 @@ test("a run matches the documented format, for group 0 and other groups", async 
   expect(found).toEqual(expect.arrayContaining([...expected]));
 });
 
-test.each([2, 4])(
-  "a file of version %d matches the documented format, for group 0 and other groups",
-  async (version) => {
-    const dir = temporaryFolder();
-    const logs = await openGroups(dir, { keepsFormat: version === 2 });
-    const hardState = newHardState(2n, 3n, 2n);
-    for (const groupId of [0n, 7n]) {
-      const log = await openGroup(logs, groupId);
-      await log.append({ snapshot: undefined, entries: ENTRIES, hardState, mustSync: true });
-    }
-    await openGroup(logs, 9n);
-    await logs.removeGroup(9n);
-    await logs.close();
+test("a file matches the documented format, for group 0 and other groups", async () => {
+  const dir = temporaryFolder();
+  const logs = await openGroups(dir);
+  const hardState = newHardState(2n, 3n, 2n);
+  for (const groupId of [0n, 7n]) {
+    const log = await openGroup(logs, groupId);
+    await log.append({ snapshot: undefined, entries: ENTRIES, hardState, mustSync: true });
+  }
+  await openGroup(logs, 9n);
+  await logs.removeGroup(9n);
+  await logs.close();
 
-    const members = toBinary(MembershipRecordSchema, MEMBERS);
-    const [seven, nine] = [u64(7), u64(9)];
-    // The tombstone holds term 1, last index 1 and last term 1.
-    const tombstone = Buffer.from("080118012001", "hex");
-    const expected = shown([
-      ["", "/raft/format", record("/raft/format", u64(version))],
-      ["", "/raft/identity", record("/raft/identity", bytes(u64(1), "test-cluster"))],
-      ["", "/raft/boundary", record("/raft/boundary", u64(1, 1))],
-      ["", "/raft/first_index", record("/raft/first_index", u64(2))],
-      ["", "/raft/last_index", record("/raft/last_index", u64(3))],
-      ["", "/raft/hard_state", record("/raft/hard_state", toBinary(HardStateSchema, hardState))],
-      ["", "/raft/conf_state", record("/raft/conf_state", members)],
-      // No entry has index 0. This key tells earlier versions that there are other groups.
-      ["entries: ", bytes("/raft/entry/", u64(0)), Buffer.alloc(0)],
-      ["entries: ", bytes("/raft/entry/", u64(2)), entry(FIRST)],
-      ["entries: ", bytes("/raft/entry/", u64(3)), entry(SECOND)],
-      // This is the initial state. The entries supply the rest.
-      ["groups: ", bytes("g", seven, "/raft/state"), record("/raft/state", u64(1, 1, 1, 1, 1, 0, 1), seven)],
-      ["groups: ", bytes("g", seven, "/raft/conf_state"), record("/raft/conf_state", members, seven)],
-      ["groups: ", bytes("g", nine, "/raft/removed"), record("/raft/removed", tombstone, nine)],
-      ["groups: ", bytes("l", u64(1), seven, u64(2)), entry(FIRST, seven)],
-      ["groups: ", bytes("l", u64(2), seven, u64(3)), entry({ ...SECOND, flags: 2 }, seven, u64(2, 3, 2))],
-    ]);
-    const found = recordsIn(join(dir, "raft.mdb")).map(
-      ({ name, value }) => [name, value.toString("hex")] as const,
-    );
-    expect(new Map(found)).toEqual(expected);
-  },
-);
+  const members = toBinary(MembershipRecordSchema, MEMBERS);
+  const [seven, nine] = [u64(7), u64(9)];
+  // The tombstone holds term 1, last index 1 and last term 1.
+  const tombstone = Buffer.from("080118012001", "hex");
+  const expected = shown([
+    ["", "/raft/format", record("/raft/format", u64(4))],
+    ["", "/raft/identity", record("/raft/identity", bytes(u64(1), "test-cluster"))],
+    ["", "/raft/boundary", record("/raft/boundary", u64(1, 1))],
+    ["", "/raft/first_index", record("/raft/first_index", u64(2))],
+    ["", "/raft/last_index", record("/raft/last_index", u64(3))],
+    ["", "/raft/hard_state", record("/raft/hard_state", toBinary(HardStateSchema, hardState))],
+    ["", "/raft/conf_state", record("/raft/conf_state", members)],
+    // No entry has index 0. This key tells earlier versions that there are other groups.
+    ["entries: ", bytes("/raft/entry/", u64(0)), Buffer.alloc(0)],
+    ["entries: ", bytes("/raft/entry/", u64(2)), entry(FIRST)],
+    ["entries: ", bytes("/raft/entry/", u64(3)), entry(SECOND)],
+    // This is the initial state. The entries supply the rest.
+    ["groups: ", bytes("g", seven, "/raft/state"), record("/raft/state", u64(1, 1, 1, 1, 1, 0, 1), seven)],
+    ["groups: ", bytes("g", seven, "/raft/conf_state"), record("/raft/conf_state", members, seven)],
+    ["groups: ", bytes("g", nine, "/raft/removed"), record("/raft/removed", tombstone, nine)],
+    ["groups: ", bytes("l", u64(1), seven, u64(2)), entry(FIRST, seven)],
+    ["groups: ", bytes("l", u64(2), seven, u64(3)), entry({ ...SECOND, flags: 2 }, seven, u64(2, 3, 2))],
+  ]);
+  const found = recordsIn(join(dir, "raft.mdb")).map(
+    ({ name, value }) => [name, value.toString("hex")] as const,
+  );
+  expect(new Map(found)).toEqual(expected);
+});
 
 test("a group's state record holds its sequence number, extent and hard state", async () => {
   const dir = temporaryFolder();

@@ -67,7 +67,7 @@ export async function putRaw(
 /** Returns the record that a group writes for an entry, or for entries that fit into one run. */
 export function recordOf(given: Entry | readonly Entry[], groupId = 0n, hardState?: HardState): Buffer {
   const entries = [given].flat();
-  const encoding = { hasRuns: true, checksum: groupChecksum(groupId), hardState };
+  const encoding = { checksum: groupChecksum(groupId), hardState };
   const [run, ...others] = new RunEncoder(maxEncodedBytes(entries)).encode(entries, encoding);
   if (run === undefined || others.length > 0) throw new Error("the entries do not form one run");
   return run.record;

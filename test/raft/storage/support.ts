@@ -114,10 +114,15 @@ export async function writeChanges(
 }
 
 /** Creates an empty file that can hold many groups. */
-export async function createEnvironment(shared: SharedLog, hasRuns: boolean): Promise<LogEnvironment> {
-  const environment = await LogEnvironment.create(join(temporaryFolder(), "raft.mdb"), hasRuns);
+export async function createEnvironment(shared: SharedLog): Promise<LogEnvironment> {
+  const environment = await LogEnvironment.create(join(temporaryFolder(), "raft.mdb"));
   await environment.prepareForGroups(shared);
   return environment;
+}
+
+/** Returns entries that never share a record, as all entries in formats 1 and 2. */
+export function singly(entries: readonly Entry[]): Entry[] {
+  return entries.map((entry) => ({ ...entry, syncLog: true }));
 }
 
 /** Returns entries `[first, last]` of one term. Their data spells out the index and the term. */
@@ -153,14 +158,14 @@ export function numbered(first: number, last: number, term: number): string[] {
 }
 
 /** Creates a log with entries 151 to 410, committed up to 400, after conflicts, compaction and multi-page values. */
-export async function usedFolder(options: Partial<LmdbStorageOptions> = {}): Promise<string> {
+export async function usedFolder(shape = (entries: Entry[]) => entries): Promise<string> {
   const dir = temporaryFolder();
-  const log = await openLog(dir, { ...options, bootstrap: MEMBERS });
+  const log = await openLog(dir, { bootstrap: MEMBERS });
   for (let batch = 0; batch < 20; batch += 1) {
     const first = 2 + batch * 20;
-    await log.append(writeOf(entriesOf(first, first + 19, 1, batch % 5 === 0 ? 6000 : 200), first));
+    await log.append(writeOf(shape(entriesOf(first, first + 19, 1, batch % 5 === 0 ? 6000 : 200)), first));
   }
-  await log.append(writeOf(entriesOf(395, 410, 3), 400, 3));
+  await log.append(writeOf(shape(entriesOf(395, 410, 3)), 400, 3));
   await log.compact(150n);
   await log.close();
   return dir;

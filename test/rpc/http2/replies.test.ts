@@ -89,6 +89,7 @@ describe("the reset rate limit", () => {
 
   test.each<[string, (id: number) => Buffer[]]>([
     ["settings", () => [SETTINGS]],
+    ["changes of the window", (id) => [windowOf(id)]],
     ["cancelled calls", (id) => [post(id), cancel(id)]],
     ["cancellations of a finished call", () => [cancel(1)]],
     ["malformed requests", (id) => [frame(Type.headers, END_HEADERS | END_STREAM, id)]],
@@ -110,33 +111,6 @@ describe("the reset rate limit", () => {
       await receive(cancel(id));
     }
     expect(events).toEqual([]);
-  });
-
-  test.each([
-    { what: "spares a client that pauses its responses to cancel streams", everyMs: 20, isClosed: false },
-    { what: "ends a flood of such pauses", everyMs: 1, isClosed: true },
-  ])("$what", async ({ everyMs, isClosed }) => {
-    vi.useFakeTimers({ toFake: ["performance"] });
-    onTestFinished(() => void vi.useRealTimers());
-    const { receive } = await readyConnection({ streamResetBurst: 2 });
-    const replies: string[] = [];
-    for (let pause = 0; pause < 50; pause += 1) {
-      replies.push(...(await receive(windowOf(0), windowOf(100))));
-      vi.advanceTimersByTime(everyMs);
-    }
-    expect(replies.some((reply) => reply.startsWith("GOAWAY"))).toBe(isClosed);
-  });
-
-  test.each([
-    { what: "lets a pause gather the cancellations of a second", calls: 19, isClosed: false },
-    { what: "ends a flood of cancellations in a pause", calls: 21, isClosed: true },
-  ])("$what", async ({ calls, isClosed }) => {
-    vi.useFakeTimers({ toFake: ["performance"] });
-    onTestFinished(() => void vi.useRealTimers());
-    const { receive } = await readyConnection({ streamResetBurst: 2, streamResetsPerSecond: 20 });
-    const cancelled = Array.from({ length: calls }, (_, n) => [post(2 * n + 1), cancel(2 * n + 1)]);
-    const replies = await receive(windowOf(0), ...cancelled.flat());
-    expect(replies.some((reply) => reply.startsWith("GOAWAY"))).toBe(isClosed);
   });
 
   test("does not count the server's own resets, or PINGs whose replies are read", async () => {

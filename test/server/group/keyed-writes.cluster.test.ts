@@ -85,12 +85,7 @@ test.each(["in memory", "on disk"])(
 test("a node knows a key that a version without receipts has applied, also after a restart", async () => {
   const members = await addressesFor(1);
   const dataDir = temporaryFolder();
-  const logs = await GroupLogs.open({
-    dir: logFolder(dataDir),
-    clusterId: "test",
-    nodeId: 1n,
-    keepsFormat: true,
-  });
+  const logs = await GroupLogs.open({ dir: logFolder(dataDir), clusterId: "test", nodeId: 1n });
   const log = await logs.openGroup(0n, { bootstrap: bootstrapRecord(members) });
   const context = tagOf(KEY.idempotencyKey, digestOf("a"), false);
   const entry = { ...newNormalEntry(1n, 2n, Buffer.from("a")), context };

@@ -2,7 +2,10 @@
 
 import { NotYetReadable } from "../../errors.js";
 import { type Catalog, findIndex, type IndexSpec, type StoredIndex } from "../catalog.js";
-import { areGapsKnown } from "./index-gaps.js";
+import { areGapsKnown, lacksGapRecords } from "./index-gaps.js";
+
+const OUTDATED_MEMBER =
+  ", and waits for a member that has last run a version before 0.15.0: upgrade it, or remove it";
 
 /** The error that was thrown to the running handler or query. They are synchronous, so one variable serves all of them. */
 let interruption: NotYetReadable | undefined;
@@ -19,13 +22,9 @@ export function finishedIndex(
 ): StoredIndex {
   const index = findIndex(catalog, spec);
   if (index?.state === "ready" && (!needsGaps || areGapsKnown(catalog, index))) return index;
-  throw stillBeingBuilt(spec, name);
-}
-
-/** Returns the error to throw to the running handler or query. */
-export function stillBeingBuilt({ table }: IndexSpec, name: string): NotYetReadable {
-  interruption = new NotYetReadable(`the index ${name} of table ${table} is still being built`);
-  return interruption;
+  const cause = needsGaps && lacksGapRecords(catalog) ? OUTDATED_MEMBER : "";
+  interruption = new NotYetReadable(`the index ${name} of table ${spec.table} is still being built${cause}`);
+  throw interruption;
 }
 
 /** @throws NotYetReadable if the function has read an unfinished index, whatever it has returned or thrown */

@@ -4,13 +4,10 @@ import type { LogIndex } from "../../core/types.js";
 import type { KnownResult } from "../ports/receipts.js";
 import type { Receipts } from "./receipts.js";
 
-/** The end of the one obstacle that no upgrade removes. */
-export const FOREIGN_MEMBER = "is another implementation of Raft, and keeps no receipts";
-
 export interface KeyedWrites {
   /** The node opens and halts them. */
   readonly receipts: Receipts;
-  /** Whether a version that keeps no receipts may have applied entries of the log. Default false. */
+  /** Whether the log may have keys although no receipt is stored, as version 0.14.0 leaves it. Default false. */
   readonly mayHaveMissedKeys?: boolean;
   /** Resolves with the reason why some member might keep no receipts, if there is one. It never rejects. */
   findObstacle(): Promise<string | undefined>;

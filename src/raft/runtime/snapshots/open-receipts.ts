@@ -1,5 +1,5 @@
 // Makes the receipts complete before a node starts. A crash may have taken the latest ones, or interrupted those of a snapshot.
-// An older version may have stored none.
+// Version 0.14.0 applied a keyed entry like any other, and stored no receipt.
 
 import type { Snapshot } from "../../../gen/eraftpb_pb.js";
 import type { Clock } from "../../../util/clock.js";
@@ -36,16 +36,8 @@ export async function openReceipts(replica: Replica, keys: KeyedWrites, clock: C
       "the receipts of idempotency keys are incomplete, and the snapshot that has them is gone: replace this node with an empty one",
     );
   }
-  if (receipts.hasKeys) await runInBackground(scanLog(replica, receipts), clock);
-  if (!receipts.hasKeys && keys.mayHaveMissedKeys === true) await findMissedKeys(replica, receipts, clock);
-}
-
-/** Version 0.14.0 applies a keyed entry like any other, and leaves no sign that the log has keys. */
-async function findMissedKeys(replica: Replica, receipts: Receipts, clock: Clock): Promise<void> {
-  if (replica.stateMachine.appliedIndex < replica.log.storage.firstIndex()) return;
-  await runInBackground(scanLog(replica, receipts), clock);
-  // Once the file has the newest format, no start searches it again.
-  if (receipts.hasKeys) await receipts.save();
+  if (receipts.hasKeys || keys.mayHaveMissedKeys === true)
+    await runInBackground(scanLog(replica, receipts), clock);
 }
 
 async function finishImport(replica: Replica, receipts: Receipts, isWhole: boolean): Promise<void> {

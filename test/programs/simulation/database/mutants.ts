@@ -61,8 +61,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "queries read the writes in flight",
     why: "a caller sees rows that may never be committed",
-    find: "this.#tables = openDatabaseTables(parts.schema, this.#transaction, parts.localGaps);",
-    replace: `this.#tables = openDatabaseTables(parts.schema, this.#transaction, parts.localGaps);
+    find: "this.#tables = openDatabaseTables(parts.schema, this.#transaction);",
+    replace: `this.#tables = openDatabaseTables(parts.schema, this.#transaction);
       Object.assign(parts.backend, { runQuery: (parts) => {
         this.#pending.dropApplied();
         this.#transaction.begin(this.#pending.records);

@@ -19,7 +19,6 @@ export class LogEnvironment {
   readonly groupStore = undefined;
   readonly isCollecting = false;
   readonly isWaitingForThread = false;
-  readonly hasRuns = false;
   readonly hasReceipt = false;
   readonly isMetaPagePending = false;
 
@@ -38,8 +37,6 @@ export class LogEnvironment {
   renamedTo(file: string): void {
     this.file = file;
   }
-
-  useRuns(): void {}
 
   write(changes: readonly FirstGroupChange[]): Promise<boolean> {
     const { image } = this;
@@ -111,7 +108,7 @@ export class LogEnvironment {
 function encode(entries: readonly Entry[]): (readonly [LogIndex, Buffer])[] {
   return entries.flatMap((entry) =>
     new RunEncoder(maxEncodedBytes([entry]))
-      .encode([entry], { hasRuns: false })
+      .encode([entry])
       .map(({ index, record }) => [index, record] as const),
   );
 }

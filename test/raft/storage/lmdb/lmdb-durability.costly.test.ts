@@ -65,7 +65,7 @@ test("lmdb is the version whose durability was verified", () => {
 
 test("lmdb creates the data format that the file check expects", async () => {
   const file = `${temporaryFolder()}/raft.mdb`;
-  const environment = await LogEnvironment.create(file, true);
+  const environment = await LogEnvironment.create(file);
   await environment.close();
   const opened = LmdbFile.open(file);
   opened.close();

@@ -11,7 +11,7 @@ import { loadLogFile } from "../../../../src/raft/storage/log/loading/load-log.j
 import { entryKey } from "../../../../src/raft/storage/log/records/keys.js";
 import { StorageFault } from "../../../../src/raft/storage/storage-fault.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
-import { entriesOf, MEMBERS, openLog, writeOf } from "../support.js";
+import { entriesOf, MEMBERS, openLog, singly, writeOf } from "../support.js";
 
 const PAGE_BYTES = 4096;
 const SLOT_BYTES = 8;
@@ -20,14 +20,16 @@ const SLOT_BYTES = 8;
 async function usedFile(): Promise<Buffer> {
   const dir = temporaryFolder();
   const log = await openLog(dir, {
-    keepsFormat: true,
     bootstrap: MEMBERS,
     compactFileBytes: Number.POSITIVE_INFINITY,
   });
   for (let first = 2; first < 82; first += 8) {
     const large = first % 3 === 0 ? 9_000 : 300;
     await log.append(
-      writeOf([...entriesOf(first, first, 1, large), ...entriesOf(first + 1, first + 7, 1, 300)], first),
+      writeOf(
+        singly([...entriesOf(first, first, 1, large), ...entriesOf(first + 1, first + 7, 1, 300)]),
+        first,
+      ),
     );
   }
   await log.compact(30n);

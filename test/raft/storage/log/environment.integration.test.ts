@@ -11,7 +11,7 @@ import { entryKey } from "../../../../src/raft/storage/log/records/keys.js";
 import { SharedLog } from "../../../../src/raft/storage/log/shared-log.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { recordOf } from "../stored-records.js";
-import { changeOf, createEnvironment, entriesOf } from "../support.js";
+import { changeOf, createEnvironment, entriesOf, singly } from "../support.js";
 
 const ENTRIES = entriesOf(1, 5, 1);
 const EXTENT = { boundary: { index: 0n, term: 0n }, last: 5n };
@@ -19,10 +19,10 @@ const [ENTRY_BYTES = 0] = ENTRIES.map(entrySize);
 const [RECORD_BYTES = 0] = ENTRIES.map((entry) => recordOf(entry).length);
 
 /** Groups 7 and 0 have entries 1 to 5. */
-async function filled(hasRuns = false): Promise<LogEnvironment> {
-  const environment = await createEnvironment(new SharedLog(), hasRuns);
+async function filled(entries = singly(ENTRIES)): Promise<LogEnvironment> {
+  const environment = await createEnvironment(new SharedLog());
   onTestFinished(() => environment.close());
-  await environment.write([7n, 0n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT })));
+  await environment.write([7n, 0n].map((groupId) => changeOf({ groupId, entries, extent: EXTENT })));
   return environment;
 }
 
@@ -31,9 +31,10 @@ describe.each([
   { groupId: 7n, prefix: "/group/7" },
 ])("entries of group $groupId", ({ groupId, prefix }) => {
   test.each([false, true])("a read returns as many as fit, and at least one (runs: %s)", async (hasRuns) => {
-    const environment = await filled(hasRuns);
+    const entries = hasRuns ? ENTRIES : singly(ENTRIES);
+    const environment = await filled(entries);
     const read = (maxBytes: number) => environment.readEntries(groupId, 2n, 5n, maxBytes);
-    expect(read(Infinity)).toEqual(ENTRIES.slice(1, 4));
+    expect(read(Infinity)).toEqual(entries.slice(1, 4));
     const counts = [0, 2 * ENTRY_BYTES - 1, 2 * ENTRY_BYTES].map((maxBytes) => read(maxBytes).length);
     expect(counts).toEqual([1, 1, 2]);
   });
@@ -91,7 +92,7 @@ test("other groups' dead entries are deleted in slices, even by an empty batch",
 });
 
 test("nothing is written when part of a batch cannot be encoded", async () => {
-  const environment = await LogEnvironment.create(join(temporaryFolder(), "raft.mdb"), true);
+  const environment = await LogEnvironment.create(join(temporaryFolder(), "raft.mdb"));
   onTestFinished(() => environment.close());
   const changes = [0n, 7n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT }));
   expect(() => environment.write(changes)).toThrow("not prepared for other groups");

@@ -36,17 +36,17 @@ async function storedIn(dir: string, groupId: bigint): Promise<number[]> {
   return positions;
 }
 
-test("receipts are written with the next batch of any group, or at the close, and enable the newest format", async () => {
+test("receipts are written with the next batch of any group, or at the close", async () => {
   const dir = temporaryFolder();
-  const logs = await openGroups(dir, { keepsFormat: true });
+  const logs = await openGroups(dir);
   const [own, other] = [await openGroup(logs, 0n), await openGroup(logs, 7n)];
   const store = own.receiptStore();
   const { batches } = logs.stats();
   const written = put(store, 5);
-  expect([positionsIn(store), logs.hasNewestFormat]).toEqual([[], false]);
+  expect(positionsIn(store)).toEqual([]);
   await other.append(writeOf(entriesOf(2, 3, 1)));
   await written;
-  expect([positionsIn(store), logs.hasNewestFormat, logs.stats().batches]).toEqual([[5], true, batches + 1]);
+  expect([positionsIn(store), logs.stats().batches]).toEqual([[5], batches + 1]);
   void put(store, 6);
   await logs.close();
   expect([await storedIn(dir, 0n), await storedIn(dir, 7n)]).toEqual([[5, 6], []]);

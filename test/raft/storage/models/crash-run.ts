@@ -39,8 +39,6 @@ export class CrashRun {
   /** The number of tears depends on the order of I/O, so they must not take numbers from the workload. */
   readonly #tearing: Random;
   readonly #crashChance: number;
-  /** Until this step, the log has the form of 0.14.0. */
-  readonly #upgradingStep: number;
   readonly #clock = new StepClock();
   /** The acknowledged state, and those in flight. */
   #allowed = [describeState(BLANK_LOG)];
@@ -50,7 +48,6 @@ export class CrashRun {
     this.#disk = new CachedDisk(dir);
     this.#tearing = random.fork("tears");
     this.#style = randomStyle(random, hasGroups);
-    this.#upgradingStep = random.pick([1, 1, 1, 10]);
     this.#crashChance = random.pick([0.08, 0.16]);
   }
 
@@ -74,8 +71,7 @@ export class CrashRun {
     const { random, counts } = this.options;
     if (random.chance(0.1)) this.#clock.advance(IDLE_MS);
     const compacted = random.chance(0.03) ? workload.open.logs.compactFile() : false;
-    const upgraded = this.#step >= this.#upgradingStep ? workload.open.logs.enableNewestFormat() : undefined;
-    await Promise.all([workload.step(), upgraded]);
+    await workload.step();
     if (await compacted) counts.fileCompactions += 1;
     this.#allowed.push(...workload.passed.map(describeState));
   }
@@ -101,11 +97,7 @@ export class CrashRun {
   async #start(): Promise<Workload> {
     const { dir, random, counts } = this.options;
     for (;;) {
-      const workload = new Workload(
-        await openAll({ dir, clock: this.#clock, keepsFormat: true }),
-        random,
-        this.#style,
-      );
+      const workload = new Workload(await openAll({ dir, clock: this.#clock }), random, this.#style);
       this.#requireAllowed(describeState(workload.state), "a start");
       const crash = await this.#replay(CRASH_CHANCE_IN_START);
       if (crash === undefined) {

@@ -1,5 +1,5 @@
-// Compares a real log with plain lists through random histories. Each begins in the form of 0.14.0, in a new folder or in one that
-// this release left when it was killed, and continues in the current form. LOG_FIRST is the first seed, and LOG_SEEDS their number.
+// Compares a real log with plain lists through random histories. Each begins in a new folder, or in one that 0.14.0 left when it
+// was killed. LOG_FIRST is the first seed, and LOG_SEEDS their number.
 
 import assert from "node:assert/strict";
 import { expect, onTestFinished, test } from "vitest";
@@ -20,7 +20,6 @@ import { randomStyle, Workload } from "./workload.js";
 const FIRST = Number(process.env["LOG_FIRST"] ?? 1);
 const SEEDS = Array.from({ length: Number(process.env["LOG_SEEDS"] ?? 4) }, (_, at) => FIRST + at);
 const STARTS = 6;
-const UPGRADING_START = 2;
 const STEPS_PER_START = 30;
 /** The records of six groups with the largest snapshots and memberships, and a run of each that holds its boundary. */
 const MAX_BYTES_WHEN_EMPTY = 6 * 100_000;
@@ -32,11 +31,11 @@ test.each(SEEDS)("the log holds what was written, through the history of seed %d
     seed % 4 < 2 ? temporaryFolder() : releasedFolder("0.14.0", hasGroups ? "killed-groups" : "killed-log");
   let expected: LogState | undefined;
   for (let start = 1; start <= STARTS; start += 1) {
-    const open = await openAll({ dir, keepsFormat: true, cacheBytes: random.pick([0, 0, 20_000]) });
+    const open = await openAll({ dir, cacheBytes: random.pick([0, 0, 20_000]) });
     onTestFinished(() => open.logs.close());
     const workload = new Workload(open, random, randomStyle(random, hasGroups));
     if (expected !== undefined) expect(workload.state, `after start ${start}`).toEqual(expected);
-    await work(workload, random, start === UPGRADING_START);
+    await work(workload, random);
     if (start === STARTS) {
       await workload.empty();
       await open.logs.compactFile();
@@ -50,14 +49,12 @@ test.each(SEEDS)("the log holds what was written, through the history of seed %d
   }
 });
 
-/** Reads while writes are in flight and after them, and compacts or upgrades the file meanwhile. */
-async function work(workload: Workload, random: Random, isUpgrading: boolean): Promise<void> {
+/** Reads while writes are in flight and after them, and compacts the file meanwhile. */
+async function work(workload: Workload, random: Random): Promise<void> {
   const { logs } = workload.open;
-  const upgradingStep = isUpgrading ? random.int(0, STEPS_PER_START) : undefined;
   const background: Promise<unknown>[] = [];
   for (let step = 0; step < STEPS_PER_START; step += 1) {
     if (random.chance(0.06)) background.push(logs.compactFile());
-    if (step === upgradingStep) background.push(logs.enableNewestFormat());
     const written = workload.step();
     readSome(workload, random);
     await written;

@@ -36,7 +36,7 @@ export const BLANK_LOG: LogState = new Map([[0n, BLANK_GROUP]]);
 export const GROUP_IDS: readonly bigint[] = [0n, 1n, 2n, 7n, 8n, 9n];
 export const INLINE = { snapshots: "inline" } as const;
 
-export type LogSettings = Pick<GroupLogsOptions, "dir" | "cacheBytes" | "clock" | "keepsFormat">;
+export type LogSettings = Pick<GroupLogsOptions, "dir" | "cacheBytes" | "clock">;
 
 export interface OpenLog {
   readonly logs: GroupLogs;

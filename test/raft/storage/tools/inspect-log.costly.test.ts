@@ -38,6 +38,7 @@ import {
   openGroup,
   openGroups,
   openLog,
+  singly,
   usedFolder,
   writeChanges,
   writeOf,
@@ -96,7 +97,7 @@ describe("an intact log", () => {
   });
 
   test("is reported with its sizes and terms, and no problems", async () => {
-    const report = await reportOf(await usedFolder({ keepsFormat: true }));
+    const report = await reportOf(await usedFolder(singly));
     expect(report).toMatchObject({
       problemCount: 0,
       entries: 260,
@@ -328,7 +329,7 @@ describe("a damaged log", () => {
   });
 
   test("shows the entries around a destroyed page", async () => {
-    const dir = await usedFolder({ keepsFormat: true });
+    const dir = await usedFolder(singly);
     const file = join(dir, "raft.mdb");
     const bytes = readFileSync(file);
     const page = Math.floor(bytes.lastIndexOf("300/1 ") / 4096);
@@ -343,7 +344,7 @@ describe("a damaged log", () => {
   });
 
   test("does not make the reader loop when its pages form a cycle", async () => {
-    const dir = await usedFolder({ keepsFormat: true });
+    const dir = await usedFolder(singly);
     const file = join(dir, "raft.mdb");
     const bytes = readFileSync(file);
     let branches = 0;

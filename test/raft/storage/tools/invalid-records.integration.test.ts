@@ -31,7 +31,16 @@ import { verifyLog } from "../../../../src/raft/storage/tools/verify-log.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { described, HandmadeFile, HEADER, NODE, node, PAGE_BYTES } from "../lmdb/handmade-file.js";
 import { putRaw, recordOf, recordsIn } from "../stored-records.js";
-import { contents, entriesOf, MEMBERS, numbered, openGroup, openGroups, writeOf } from "../support.js";
+import {
+  contents,
+  entriesOf,
+  MEMBERS,
+  numbered,
+  openGroup,
+  openGroups,
+  singly,
+  writeOf,
+} from "../support.js";
 
 const SNAPSHOT = newSnapshot(2n, 1n, newConfState({ voters: [1n, 2n, 3n] }));
 const HARD_STATE = newHardState(3n, 1n, 6n);
@@ -45,13 +54,13 @@ let intact: Buffer | undefined;
  */
 async function writeIntactFile(): Promise<Buffer> {
   const dir = temporaryFolder();
-  // The edits address single entries.
-  const logs = await openGroups(dir, { keepsFormat: true });
+  const logs = await openGroups(dir);
   for (const groupId of [7n, 8n, 9n, 0n]) {
     const log = await openGroup(logs, groupId);
     await log.append({
       snapshot: SNAPSHOT,
-      entries: entriesOf(3, 9, 2),
+      // The edits address single entries.
+      entries: singly(entriesOf(3, 9, 2)),
       hardState: HARD_STATE,
       mustSync: true,
     });
@@ -340,7 +349,7 @@ describe("the inspector", () => {
       isComplete: true,
     });
     expect(records).toEqual({
-      formatVersion: 2n,
+      formatVersion: 4n,
       identity: { clusterId: "test-cluster", nodeId: 1n },
       boundary: { index: 4n, term: 2n },
       firstIndex: 5n,

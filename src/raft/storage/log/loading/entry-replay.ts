@@ -41,6 +41,10 @@ export class EntryReplay {
     return this.#chain.terms;
   }
 
+  get hasContexts(): boolean {
+    return this.#chain.hasContexts;
+  }
+
   /** Replays a run, intact or not. It replaces all earlier entries from its first index on. */
   take(run: GroupEntryKey, record: Buffer, isIntact: boolean): void {
     const { extent } = this.state;

@@ -22,7 +22,7 @@ async function decider(
   options: Partial<FileCompactionOptions> = {},
 ) {
   const dir = temporaryFolder();
-  const environment = await LogEnvironment.create(join(dir, "raft.mdb"), true);
+  const environment = await LogEnvironment.create(join(dir, "raft.mdb"));
   vi.spyOn(environment, "stats").mockReturnValue({ fileBytes: usedBytes + freeBytes, usedBytes, freeBytes });
   const rewrite = vi.spyOn(LogRewrite.prototype, "run").mockResolvedValue(true);
   onTestFinished(() => {

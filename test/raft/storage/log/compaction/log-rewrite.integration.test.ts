@@ -10,17 +10,17 @@ import { SharedLog } from "../../../../../src/raft/storage/log/shared-log.js";
 import { places } from "../../../../support/entries.js";
 import { gate } from "../../../../support/gate.js";
 import { testUnlessWindows as test } from "../../../../support/windows-rules.js";
-import { changeOf, createEnvironment, entriesOf, numbered } from "../../support.js";
+import { changeOf, createEnvironment, entriesOf, numbered, singly } from "../../support.js";
 
 /** Creates a rewrite of a file with `last` entries in group 0 and `otherLast` entries in group 7. */
-async function rewriteOf(last: number, otherLast = 0, hasRuns = true) {
+async function rewriteOf(last: number, otherLast = 0, shape = (entries: Entry[]) => entries) {
   const shared = new SharedLog();
-  const environment = await createEnvironment(shared, hasRuns);
+  const environment = await createEnvironment(shared);
   const extentTo = (index: number): LogExtent => ({ boundary: { index: 0n, term: 0n }, last: BigInt(index) });
   let extent = extentTo(last);
   await environment.write([
-    changeOf({ entries: entriesOf(1, last, 1) }),
-    changeOf({ groupId: 7n, entries: entriesOf(1, otherLast, 1), extent: extentTo(otherLast) }),
+    changeOf({ entries: shape(entriesOf(1, last, 1)) }),
+    changeOf({ groupId: 7n, entries: shape(entriesOf(1, otherLast, 1)), extent: extentTo(otherLast) }),
   ]);
   let rewritten: RewrittenLog | undefined;
   let batch = Promise.resolve();
@@ -118,14 +118,14 @@ test("pauses writes to finish when small appends keep pace with the copy", async
 });
 
 test("a missing entry fails the copy even after an earlier batch", async () => {
-  const { environment, write, run } = await rewriteOf(300, 0, false);
+  const { environment, write, run } = await rewriteOf(300, 0, singly);
   await environment.write([changeOf({ garbage: { from: 15n, to: 15n } })]);
   await write(entriesOf(301, 301, 1));
   await expect(run()).rejects.toMatchObject({ code: "gap", key: "/raft/entry/15" });
 });
 
 test("a cancelled copy stops copying other groups' entries", async () => {
-  const { rewrite, run } = await rewriteOf(1, 600, false);
+  const { rewrite, run } = await rewriteOf(1, 600, singly);
   const { writeItems } = LogEnvironment.prototype;
   let slices = 0;
   const watched = vi.spyOn(LogEnvironment.prototype, "writeItems");

@@ -25,6 +25,7 @@ import {
   RunEncoder,
   readRun,
   runHardState,
+  runHasContext,
   runProblem,
 } from "../../../../../src/raft/storage/log/records/run-codec.js";
 import { crc32 } from "../../../../../src/util/checksum.js";
@@ -60,12 +61,11 @@ test("entries round-trip with their hard state, even with an unknown type", asyn
     all: fc.array(fields, { minLength: 1, maxLength: 12 }),
     groupId: u64,
     hardState: hardStates,
-    hasRuns: fc.boolean(),
   });
-  const property = fc.property(given, ({ first, all, groupId, hardState, hasRuns }) => {
+  const property = fc.property(given, ({ first, all, groupId, hardState }) => {
     const entries = all.map((each, at) => ({ ...newNormalEntry(0n, first + BigInt(at)), ...each }));
     const checksum = groupChecksum(groupId);
-    const runs = new RunEncoder(maxEncodedBytes(entries)).encode(entries, { hasRuns, checksum, hardState });
+    const runs = new RunEncoder(maxEncodedBytes(entries)).encode(entries, { checksum, hardState });
     for (const run of runs) expect(runProblem(run, shifted(run.record), checksum)).toBeUndefined();
     const decoded = runs.flatMap((run) => [...readRun(run, shifted(run.record))]);
     expect(isDeepStrictEqual(decoded, entries)).toBe(true);
@@ -73,14 +73,15 @@ test("entries round-trip with their hard state, even with an unknown type", asyn
       ...runs.slice(1).map(() => undefined),
       hardState,
     ]);
-    if (!hasRuns) expect(runs).toHaveLength(entries.length);
+    const hasContext = entries.some(({ entryType, context }) => entryType === 0 && context.length > 0);
+    expect(runs.some(({ record }) => runHasContext(record))).toBe(hasContext);
   });
   await fc.assert(property, propertyRuns(100));
 });
 
 test("normal entries of one term share records of at most 16 pages", () => {
   const entries = [...entriesOf(1, 600, 1, 256), ...entriesOf(601, 603, 2)];
-  const runs = new RunEncoder(maxEncodedBytes(entries)).encode(entries, { hasRuns: true });
+  const runs = new RunEncoder(maxEncodedBytes(entries)).encode(entries);
   expect(runs.map(({ count }) => count)).toEqual([251, 251, 98, 3]);
 });
 
