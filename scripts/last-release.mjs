@@ -23,22 +23,20 @@ import { REPORT_FLAGS } from "./test-report.mjs";
 import { applyUpgradeSteps } from "./upgrade-steps.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "5c2e1f2574b8048b8ec44e66e63a108264c49920";
-/** An earlier release, whose cluster is upgraded by a stop of all nodes. */
-const EARLIER_RELEASE = "219efb200ced9445bb6235de0257d2a5dff66895";
+const LAST_RELEASE = "6e42afb00f3604bcce560a194f09dfc3b975a8e6";
 
 /** The tests of the last release that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
-  "test/client/database/tenants.cluster",
-  "test/client/database/worker-setup.e2e",
+  "test/database/client/tenants.cluster",
+  "test/database/client/worker-setup.e2e",
   "test/e2e/embedding.e2e",
   "test/e2e/getting-started.e2e",
   "test/e2e/own-state-machine.e2e",
   "test/e2e/package.e2e",
   "test/e2e/placement-example/service.e2e",
   "test/e2e/testing-as-a-user.search",
-  "test/machine/database/database-recipes.costly",
-  "test/protocol/leases/while-held.costly",
+  "test/database/engine/database-recipes.costly",
+  "test/database/protocol/leases/while-held.costly",
 ];
 /** Maps further tests to their examples. While those are unchanged, this checkout's own tests run the same code. */
 const TESTS_IF_CHANGED = {
@@ -86,22 +84,13 @@ export async function checkLastRelease() {
   await ensureBuilt();
   const scratch = realpathSync(mkdtempSync(join(tmpdir(), "raft-node-last-release-")));
   try {
-    const [release, upgraded, earlier] = ["release", "upgraded", "earlier"].map((name) =>
-      join(scratch, name),
-    );
-    const prepare = async () => {
-      const work = [
-        extract(LAST_RELEASE, upgraded),
-        build(LAST_RELEASE, release),
-        build(EARLIER_RELEASE, earlier),
-      ];
-      return (await Promise.all(work)).every(Boolean);
-    };
+    const [release, upgraded] = ["release", "upgraded"].map((name) => join(scratch, name));
+    const prepare = async () => (await Promise.all([extract(upgraded), build(release)])).every(Boolean);
     if (!(await step("build it", prepare))) return false;
     installCurrentPackage(upgraded);
     applyUpgradeSteps(upgraded);
     // The upgrades mostly wait for one node after another, so the other steps run beside them.
-    const upgrades = step("rolling upgrades", () => upgradesWork(release, earlier));
+    const upgrades = step("rolling upgrades", () => upgradesWork(release));
     const results = [
       await step("types of its examples", () => run(process.execPath, [COMPILER], upgraded)),
       await step("types of its snippets", () => snippetsCompile(upgraded)),
@@ -122,17 +111,18 @@ async function step(title, check) {
   return passed;
 }
 
-async function extract(commit, folder) {
+async function extract(folder) {
   const archive = `${folder}.tar`;
   mkdirSync(folder);
   return (
-    (await run("git", ["archive", "--output", archive, commit], root)) && run("tar", ["-xf", archive], folder)
+    (await run("git", ["archive", "--output", archive, LAST_RELEASE], root)) &&
+    run("tar", ["-xf", archive], folder)
   );
 }
 
-async function build(commit, folder) {
+async function build(folder) {
   return (
-    (await extract(commit, folder)) &&
+    (await extract(folder)) &&
     (await installDependencies(folder)) &&
     run(process.execPath, ["scripts/ensure-built.mjs"], folder)
   );
@@ -151,16 +141,9 @@ function linkDependencies(release) {
   symlinkSync(join(root, "node_modules"), join(release, "node_modules"));
 }
 
-function upgradesWork(release, earlier) {
-  return run(
-    process.execPath,
-    [VITEST, "run", "test/e2e/upgrade", "database/tenants", ...REPORT_FLAGS],
-    root,
-    {
-      OLDER_CHECKOUT: release,
-      EARLIER_CHECKOUT: earlier,
-    },
-  );
+function upgradesWork(release) {
+  const args = [VITEST, "run", "test/e2e/upgrade", "client/tenants", ...REPORT_FLAGS];
+  return run(process.execPath, args, root, { OLDER_CHECKOUT: release });
 }
 
 /** Afterwards, the folder is the current package with the release's examples, manual and tests. */

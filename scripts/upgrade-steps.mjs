@@ -8,20 +8,7 @@ import { join } from "node:path";
  * Each step replaces every `find` in its `paths`.
  * @type {{ step: string, paths: string[], find: string | RegExp, replace: string }[]}
  */
-const STEPS = [
-  {
-    step: "call formats.require before you rely on allowed",
-    paths: ["examples/own-state-machine/store.test.ts"],
-    find: "  await leader.compact();\n",
-    replace: "  await leader.formats.require(NEWEST_FORMAT);\n$&",
-  },
-  {
-    step: "pass an id from newChildId to splitGroup as child",
-    paths: ["docs/reference/groups.md"],
-    find: "id: command.newGroup",
-    replace: "child: command.newGroup",
-  },
-];
+const STEPS = [];
 
 /** @throws if a step changes nothing in one of its files, because it is then outdated */
 export function applyUpgradeSteps(folder) {

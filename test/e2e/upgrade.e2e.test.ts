@@ -1,6 +1,5 @@
 // Tests rolling upgrades with real nodes of an earlier version. OLDER_CHECKOUT is the path of a built checkout of the last release;
-// without it the tests are skipped. `npm run test:release` builds that checkout and runs them. EARLIER_CHECKOUT is one of a
-// release before that.
+// without it the tests are skipped. `npm run test:release` builds that checkout and runs them.
 
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -17,7 +16,7 @@ import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
 import { MAIN, retryUntilOk, run, runOk, start } from "./support.js";
 
-const { OLDER_CHECKOUT, EARLIER_CHECKOUT } = process.env;
+const { OLDER_CHECKOUT } = process.env;
 const OLDER_MAIN = join(OLDER_CHECKOUT ?? "", "dist", "cli", "main.js");
 
 const LONG_KEY = "k".repeat(2_000);
@@ -136,32 +135,6 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
     expect(refused.stdout + refused.stderr).toMatch(UNKNOWN_LOG_FORMAT);
     await restart(1, MAIN);
     expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
-  },
-);
-
-test.skipIf(EARLIER_CHECKOUT === undefined)(
-  "a cluster of a release before the last keeps its keys through a stop of all nodes",
-  async () => {
-    const { addresses, env, startNode } = await groupOfThree();
-    const earlierMain = join(EARLIER_CHECKOUT ?? "", "dist", "cli", "main.js");
-    const startAll = (main: string) => Promise.all([1, 2, 3].map((id) => startNode(main, id)));
-    const nodes = await startAll(earlierMain);
-    const put = ["put", "before", "1", "--deadline-ms", "30000", "-e", addresses.join()];
-    expect(await new TestProcess(process.execPath, [earlierMain, ...put]).finished).toMatchObject({
-      status: 0,
-    });
-    await Promise.all(nodes.map((node) => node.stop()));
-
-    await startAll(MAIN);
-    await runOk(["doctor", "--wait-ms", "30000"], env);
-    await runOk(["put", "later", "2", "--deadline-ms", "30000"], env);
-    for (const endpoint of addresses) {
-      const { entries } = await clientOf([endpoint]).range({});
-      expect(
-        entries.map(({ key }) => key),
-        endpoint,
-      ).toEqual(["before", "later"]);
-    }
   },
 );
 
