@@ -3,6 +3,7 @@
 import { DATABASE_VERSION } from "../../protocol/machine-version.js";
 import { type Session, type SessionLimits, Sessions } from "../../protocol/sessions.js";
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
+import { MAX_CLOCK_SKEW_MS, timeAfter } from "../../raft/runtime/time/group-clock.js";
 import { finish, type Work } from "../../util/work.js";
 import { formatWith, hasFeature } from "../formats.js";
 import { decodeValue, encodeValue } from "../protocol/values/plain-data.js";
@@ -22,8 +23,6 @@ const SESSION_LIMITS: SessionLimits = {
   maxBytesPerSession: 16 * 1024 * 1024,
 };
 
-/** A larger step back is a corrected clock. Ignoring it would stop time until the wrong value has been reached. */
-export const MAX_CLOCK_SKEW_MS = 5 * 60 * 1000;
 /** The highest time was wrong if the time has advanced steadily behind it for this long. Clocks that take turns cannot feign that. */
 const MAX_AGEING_PAUSE_MS = 60 * 60 * 1000;
 
@@ -55,11 +54,6 @@ interface Header {
   readonly pausedMs?: number;
   readonly database?: DatabaseOrigin;
   readonly lastWrites?: string;
-}
-
-/** Returns the `now` of a command that was sent at `timeMs`. */
-export function timeAfter(nowMs: number, timeMs: number): number {
-  return timeMs > nowMs || timeMs < nowMs - MAX_CLOCK_SKEW_MS ? timeMs : nowMs;
 }
 
 export class Ledger {

@@ -9,11 +9,11 @@ import type { MemberReport } from "../../protocol/machine-version.js";
 import type { RoutedRequest } from "../../raft/routing/request.js";
 import { factsOf, withFacts } from "../../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { GroupClock, timeAfter } from "../../raft/runtime/time/group-clock.js";
 import { NotYetReadable } from "../errors.js";
 import { withQueryTime } from "../handlers/query-time.js";
-import { MAX_CLOCK_SKEW_MS, timeAfter } from "../ledger/ledger.js";
 import { CommandRequest, type CommandRoute, type NodeLink } from "./command-request.js";
-import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
+import type { ReplicaServices } from "./replica-port.js";
 import type { Preparation, Submitter } from "./submitter.js";
 
 const REPEAT_MS = 60_000;
@@ -21,8 +21,6 @@ const REPEAT_MS = 60_000;
 const RETRY_MS = 5_000;
 /** A command waits this long beyond its deadline, so that it gets the preparation's error, which explains more than a timeout. */
 const GRACE_MS = 20;
-/** A smaller difference between clocks is ignored, and a larger step of this node's clock needs a new comparison. */
-const TOLERANCE_MS = 1_000;
 
 export class GroupSetup {
   readonly #clock: GroupClock;
@@ -159,60 +157,5 @@ export class GroupSetup {
     // Without responses, an earlier comparison is better than none.
     if (!isAlone || !this.#clock.isCompared) endComparison(times);
     return reports;
-  }
-}
-
-/**
- * The time that a node writes into its commands. It is the median of the members' clocks, because `now` is the same for all replicas and
- * expires idempotency keys: one wrong clock must not move it.
- */
-class GroupClock {
-  /** The difference between this node's wall clock and its monotonic clock at the last comparison. */
-  #epochMs: number | undefined;
-  #correctionMs = 0;
-
-  constructor(private readonly port: Pick<ReplicaPort, "clock" | "logger" | "wallClockMs">) {}
-
-  /** False before the first comparison, and when this node's clock has been set since the last one. */
-  get isCompared(): boolean {
-    const { port } = this;
-    return Math.abs(port.wallClockMs() - port.clock.nowMs() - (this.#epochMs ?? Number.NaN)) <= TOLERANCE_MS;
-  }
-
-  nowMs(): number {
-    const { port } = this;
-    if (this.#epochMs === undefined || this.isCompared) return port.wallClockMs() + this.#correctionMs;
-    // The correction does not fit a clock that has been set since.
-    return this.#epochMs + port.clock.nowMs() + this.#correctionMs;
-  }
-
-  /**
-   * Call it before the other members are asked for their time, and the returned function with their responses.
-   * @param lastCommandMs the time of the latest command, which decides between two clocks that disagree, or 0
-   */
-  beginComparison(lastCommandMs: number): (othersMs: readonly number[]) => void {
-    const { port } = this;
-    const sentMs = port.wallClockMs();
-    const epochMs = sentMs - port.clock.nowMs();
-    return (othersMs) => {
-      const receivedMs = epochMs + port.clock.nowMs();
-      const offsets = othersMs.map((ms) => ms - Math.min(Math.max(ms, sentMs), receivedMs));
-      // This node's own offset is among them, so the middle values exist.
-      const sorted = [0, ...offsets].sort((a, b) => a - b);
-      const lower = sorted[(sorted.length - 1) >> 1] ?? 0;
-      // Only a step forward expires anything. So the first command takes the later time, and the others take the earlier one
-      // unless that would turn `now` back.
-      const isLowerSafe = lastCommandMs > 0 && receivedMs + lower >= lastCommandMs - MAX_CLOCK_SKEW_MS;
-      const median = isLowerSafe ? lower : (sorted[sorted.length >> 1] ?? 0);
-      const correctionMs = Math.abs(median) <= TOLERANCE_MS ? 0 : Math.round(median);
-      if (correctionMs !== 0 && this.#correctionMs === 0) {
-        port.logger.warn(
-          { aheadMs: -correctionMs, needsAction: true },
-          "this node's clock differs from the other nodes': commands use their time",
-        );
-      }
-      this.#correctionMs = correctionMs;
-      this.#epochMs = epochMs;
-    };
   }
 }

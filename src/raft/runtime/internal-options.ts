@@ -7,6 +7,7 @@ import type { HookedMachine } from "./ports/machine-hooks.js";
 import type { PeerLiveness } from "./ports/transport.js";
 import type { KeyedWrites } from "./receipts/keyed-writes.js";
 import type { AdvertisedAddress } from "./status/own-address.js";
+import type { MemberClocks } from "./time/command-times.js";
 import type { TraceProposal } from "./tracing.js";
 
 export interface InternalOptions extends RaftNodeOptions {
@@ -15,6 +16,8 @@ export interface InternalOptions extends RaftNodeOptions {
   readonly applyGuard?: ApplyGuard | undefined;
   /** Default: the node keeps no receipts, and refuses an idempotency key. */
   readonly keyedWrites?: KeyedWrites | undefined;
+  /** Default: a leader takes the time of commands from `Date.now()` alone. */
+  readonly memberClocks?: MemberClocks | undefined;
   /** Lets a new group elect its leader as soon as all of its members run, without waiting for ticks. Default false. */
   readonly fastFirstElection?: boolean | undefined;
   /** An empty group elects its first leader only when every voter has responded. */

@@ -11,6 +11,7 @@ import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
 import { MachineFolder } from "../cluster/machine-folder.js";
+import { copyOf } from "../command-copy.js";
 import type { Random } from "../time/random.js";
 import { Ambient } from "./ambient.js";
 import {
@@ -120,7 +121,7 @@ export class Audit<Subject> {
     ambient: Ambient,
   ): Promise<Outcome> {
     const replica = await this.#replica(name, ambient);
-    const commands = command === undefined ? [] : [{ ...command, data: Uint8Array.from(command.data) }];
+    const commands = command === undefined ? [] : [copyOf(command)];
     const apply = () => ambient.run(() => replica.stateMachine.apply(commands, index));
     const source =
       name === "restored" ? "apply, on a replica that was just restored from a snapshot," : "apply";
@@ -179,7 +180,7 @@ export class Audit<Subject> {
     const reference = await this.#replica("reference", usual());
     const previous = await this.#replica("previous", usual());
     if (!canFollow(previous.stateMachine, reference.stateMachine)) return;
-    const commands = command === undefined ? [] : [{ ...command, data: Uint8Array.from(command.data) }];
+    const commands = command === undefined ? [] : [copyOf(command)];
     const [result] = await guarded("upgrade", "the previous release", () =>
       usual().run(() => previous.stateMachine.apply(commands, index)),
     );

@@ -15,11 +15,13 @@ import { SILENT } from "../../raft/runtime/options.js";
 import type { Command } from "../../raft/runtime/ports/state-machine.js";
 import { machineChunks } from "../../raft/runtime/receipts/receipt-section.js";
 import { statePosition } from "../../raft/runtime/snapshots/state-position.js";
+import { withTime } from "../../raft/runtime/time/stamp.js";
 import { COMPLETE } from "../../raft/storage/snapshots/snapshot-file.js";
 import { LogInspector } from "../../raft/storage/tools/inspect-log.js";
 import { SkipRecords } from "../../server/group/poison/skip-records.js";
 import { groupFolder } from "../../server/process/host-folder.js";
 import { isDesktopFile } from "../../util/desktop-files.js";
+import { copyOf } from "../command-copy.js";
 
 export interface StoredReplica {
   /** Loads the oldest state from which the log continues, using an empty folder. */
@@ -114,8 +116,7 @@ function* commandsAfter(index: LogIndex, log: LogInspector, skips: SkipRecords):
     if (item.kind === "damage") throw damaged(log, item.problem);
     const { entry, standing } = item;
     const isCommand = entry.entryType === EntryType.EntryNormal && entry.data.length > 0;
-    if (isCommand && standing !== "leftover" && !skips.all.has(entry.index))
-      yield { index: entry.index, term: entry.term, data: Uint8Array.from(entry.data) };
+    if (isCommand && standing !== "leftover" && !skips.all.has(entry.index)) yield copyOf(withTime(entry));
   }
 }
 

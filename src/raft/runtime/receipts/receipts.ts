@@ -14,7 +14,7 @@ import { CALL_KEY_RETENTION_MS } from "./key-rules.js";
 import { Page } from "./page.js";
 import { BodyReader, writeSection } from "./receipt-section.js";
 import { type Receipt, ReceiptTables } from "./receipt-tables.js";
-import { isTag } from "./tag.js";
+import { isTag, withoutStamp } from "./tag.js";
 
 /** The table of the head: the time and `through`. It exists once a keyed entry has reached the log, and not during an import. */
 const HEAD = 0;
@@ -113,7 +113,7 @@ export class Receipts {
     if (at <= this.#through) return;
     const tables = this.#tables ?? this.#createTables();
     this.#through = at;
-    const pageBytes = tables.add(at, context, data.length === 0 ? "skipped" : result);
+    const pageBytes = tables.add(at, withoutStamp(context), data.length === 0 ? "skipped" : result);
     if (pageBytes >= FULL_PAGE_BYTES) this.#sealFull(pageBytes);
     this.#cancelWrite ??= this.#after(WRITE_DELAY_MS, this.#writeBehind);
   }
@@ -264,5 +264,5 @@ export class Receipts {
 }
 
 export function isKeyed({ context, entryType }: Entry): boolean {
-  return isTag(context) && entryType === EntryType.EntryNormal;
+  return isTag(withoutStamp(context)) && entryType === EntryType.EntryNormal;
 }

@@ -1,7 +1,8 @@
 // A keyed entry carries its idempotency key in its `context`, as a tag: a magic number, the retention, the hash of the key, and the
-// hash of the request. The command itself is unchanged.
+// hash of the request. The command itself is unchanged. A stamp may follow the tag.
 
 import { hash } from "node:crypto";
+import { STAMP_BYTES } from "../time/stamp.js";
 
 /** The number of a retention is also that of its table of receipts. */
 export const LONG_RETENTION = 1;
@@ -37,6 +38,11 @@ export function isTag(context: Uint8Array): boolean {
   if (context.length !== TAG_BYTES) return false;
   const hasMagic = context[0] === MAGIC[0] && context[1] === MAGIC[1] && context[2] === MAGIC[2];
   return hasMagic && (retentionOf(context) === LONG_RETENTION || retentionOf(context) === SHORT_RETENTION);
+}
+
+/** Returns the context of an entry without the stamp that may follow a tag. */
+export function withoutStamp(context: Uint8Array): Uint8Array {
+  return context.length === TAG_BYTES + STAMP_BYTES ? context.subarray(0, TAG_BYTES) : context;
 }
 
 export function retentionOf(tag: Uint8Array): number {

@@ -8,6 +8,7 @@ import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
 import type { KeyedWrites } from "../receipts/keyed-writes.js";
 import type { NodeSettings } from "../resolve-options.js";
+import type { CommandTimes } from "../time/command-times.js";
 import { ConfChanges } from "./conf-changes.js";
 import type { Evaluate } from "./evaluation.js";
 import { Proposals } from "./proposals.js";
@@ -18,6 +19,7 @@ import { Transfers } from "./transfer.js";
 export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex" | "committedIndex"> {
   readonly settings: NodeSettings;
   readonly keyedWrites?: KeyedWrites | undefined;
+  readonly times?: CommandTimes | undefined;
   /** The size of the largest command that can be sent to all members. */
   readonly maxCommandBytes: () => number;
   /** The index of the last membership change that this node has applied. */
@@ -48,6 +50,7 @@ export class Requests {
       batchBytes: limits.proposalBatchBytes,
       appliedIndex: appliedIndex(),
       keyedWrites: options.keyedWrites,
+      times: options.times,
       check: options.checkProposal,
       evaluate: options.evaluate,
       evaluatesWhenFull: options.evaluate !== undefined && options.evaluatesWhenFull === true,

@@ -3,6 +3,7 @@
 
 import { StorageError } from "../../core/errors.js";
 import type { Storage } from "../../core/log/storage.js";
+import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex } from "../../core/types.js";
 import { GroupQueue } from "../../shared/group-queue.js";
 import { checkProposal } from "../apply/machine-checks.js";
@@ -19,6 +20,7 @@ import { type Evaluate, evaluateHookOf } from "../requests/evaluation.js";
 import { Requests } from "../requests/requests.js";
 import type { NodeSettings } from "../resolve-options.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
+import { CommandTimes } from "../time/command-times.js";
 import { createMessageParts, type MessageParts } from "./message-parts.js";
 import { createMonitors, type Monitors } from "./monitors.js";
 import { NodeBase, type NodeOwner } from "./node-base.js";
@@ -80,7 +82,8 @@ export function createParts(options: InternalOptions, membership: Membership, ow
 }
 
 interface RequestsContext extends NodeContext {
-  readonly options: Pick<InternalOptions, "id" | "stateMachine" | "keyedWrites">;
+  readonly options: Pick<InternalOptions, "id" | "stateMachine" | "keyedWrites" | "memberClocks">;
+  readonly node: RawNode;
   readonly settings: NodeSettings;
   readonly peers: Pick<Peers, "membership">;
   readonly commit: LogIndex;
@@ -103,6 +106,7 @@ function createRequests(
     id,
     settings,
     keyedWrites: options.keyedWrites,
+    times: stateMachine.usesTime === true ? new CommandTimes(context, options.memberClocks) : undefined,
     appliedIndex: () => (holdsReads() ? 0n : stateMachine.appliedIndex),
     committedIndex: () => context.commit,
     membershipIndex: () => peers.membership.index,

@@ -7,6 +7,7 @@ import { type MetricsResponse, MetricsResponseSchema } from "../../../gen/raftno
 import { NEWEST_FORMAT } from "../../../protocol/machine-version.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { copyWarning, isDisplaced } from "../../../raft/runtime/status/own-address.js";
+import { NEWEST_ENTRY_FORMAT } from "../../../raft/runtime/time/stamp.js";
 import { NEWEST_LOG_FORMAT } from "../../../raft/storage/log/records/log-format.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../monitoring/node-usage.js";
@@ -32,6 +33,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
     incarnation,
     typedMachineFormat: NEWEST_FORMAT,
     logFormat: NEWEST_LOG_FORMAT,
+    entryFormat: NEWEST_ENTRY_FORMAT,
     ...host.monitors.machines.versions("led"),
     nowMs: BigInt(Date.now()),
     outOfSpace: log.space !== "ok",

@@ -1,5 +1,5 @@
-// The clocks and formats of the other processes. Every typed group asks for them before its first command and regularly afterwards,
-// so the groups share the responses.
+// The clocks and formats of the other processes. Every group that uses the time asks for them before its first command and regularly
+// afterwards, so the groups share the responses.
 
 import type { MetricsResponse } from "../../../gen/raftnode/metrics_pb.js";
 import type { MemberReport } from "../../../protocol/machine-version.js";
@@ -15,14 +15,19 @@ const LOST_TIMEOUT_MS = 200;
 /** Too short for a process to be replaced by an older version. */
 const VALID_MS = 500;
 
+export interface PeerReport extends MemberReport {
+  /** The newest format of entries that its version of raft-node reads. */
+  readonly entryFormat: number;
+}
+
 interface Response {
-  readonly report: MemberReport;
+  readonly report: PeerReport;
   readonly receivedMs: number;
 }
 
 export class PeerReports {
   readonly #responses = new Map<NodeId, Response>();
-  readonly #queries = new Map<NodeId, Promise<MemberReport | undefined>>();
+  readonly #queries = new Map<NodeId, Promise<PeerReport | undefined>>();
 
   constructor(
     private readonly dialer: PeerDialer,
@@ -30,20 +35,32 @@ export class PeerReports {
     private readonly clock: Pick<Clock, "nowMs">,
   ) {}
 
-  /** Resolves with undefined if the process does not respond. */
-  async of(id: NodeId, address: string | undefined): Promise<MemberReport | undefined> {
+  /**
+   * Resolves with undefined if the process does not respond.
+   * @param seemsAlive only a process with many groups watches its peers, and so knows that by itself
+   */
+  async of(
+    id: NodeId,
+    address: string | undefined,
+    seemsAlive = this.liveness.isAlive(id),
+  ): Promise<PeerReport | undefined> {
     const { report, receivedMs = 0 } = this.#responses.get(id) ?? {};
     const ageMs = this.clock.nowMs() - receivedMs;
     if (report !== undefined && ageMs < VALID_MS)
       return { ...report, wallClockMs: report.wallClockMs + ageMs };
     if (address === undefined) return undefined;
-    const query = this.#queries.get(id) ?? this.#query(id, address);
+    const query =
+      this.#queries.get(id) ?? this.#query(id, address, seemsAlive ? RESPONSE_TIMEOUT_MS : LOST_TIMEOUT_MS);
     this.#queries.set(id, query);
     return query;
   }
 
-  async #query(id: NodeId, address: string): Promise<MemberReport | undefined> {
-    const timeoutMs = this.liveness.isAlive(id) ? RESPONSE_TIMEOUT_MS : LOST_TIMEOUT_MS;
+  /** Returns the last response of a process, however old. */
+  lastOf(id: NodeId): PeerReport | undefined {
+    return this.#responses.get(id)?.report;
+  }
+
+  async #query(id: NodeId, address: string, timeoutMs: number): Promise<PeerReport | undefined> {
     const metrics = await memberMetrics(this.dialer, id, address, timeoutMs);
     const report = metrics && memberReport(metrics);
     this.#queries.delete(id);
@@ -52,6 +69,6 @@ export class PeerReports {
   }
 }
 
-export function memberReport({ nowMs, typedMachineFormat }: MetricsResponse): MemberReport {
-  return { wallClockMs: Number(nowMs), format: Math.max(typedMachineFormat, 1) };
+export function memberReport({ nowMs, typedMachineFormat, entryFormat }: MetricsResponse): PeerReport {
+  return { wallClockMs: Number(nowMs), format: Math.max(typedMachineFormat, 1), entryFormat };
 }

@@ -1,0 +1,130 @@
+// The index and the time that `apply` gets, in a test cluster whose clocks can be set.
+
+import { expect, test } from "vitest";
+import { type ApplyContext, MemoryStateMachine } from "../../../../src/raft/runtime/memory-state-machine.js";
+import { SILENT } from "../../../../src/raft/runtime/options.js";
+import { factoryDriver } from "../../../../src/testing/cluster/machine-driver.js";
+import { TestCluster } from "../../../../src/testing/cluster/test-cluster.js";
+import { World } from "../../../../src/testing/cluster/world.js";
+import { simulate, testCluster } from "../../../../src/testing.js";
+import { List, list } from "../../../testing/machines.js";
+
+const YEAR_MS = 365 * 24 * 3_600_000;
+
+class Diary extends List {
+  override apply(_: Buffer, context?: ApplyContext): string {
+    this.items.push(String(context?.now));
+    return `${context?.index}`;
+  }
+}
+
+const diary = () => new MemoryStateMachine(new Diary());
+const timesOf = ({ state }: MemoryStateMachine<List>) => state.items.map(Number);
+
+async function withClocks(offsetsMs: Record<number, number>) {
+  const world = new World(1, 100);
+  for (const [id, offsetMs] of Object.entries(offsetsMs)) world.clockOffsetsMs.set(BigInt(id), offsetMs);
+  const cluster = await TestCluster.start({ next: factoryDriver(diary) }, { logger: SILENT }, world);
+  const leadWith = async (id: number) => {
+    await cluster.run((await cluster.leader()).raft.transferLeadership(BigInt(id)));
+    await cluster.until(() => cluster.node(id).raft.isLeader);
+  };
+  return { cluster, world, leadWith, [Symbol.asyncDispose]: () => cluster.close() };
+}
+
+test("apply gets the index and the time of its command, on every node and in a replay", async () => {
+  await using cluster = await testCluster({ machine: diary });
+  const times: number[] = [];
+  for (const node of cluster.nodes) {
+    await cluster.tick(3);
+    times.push(cluster.now);
+    const { index, result } = await node.write("a");
+    expect(String(result)).toBe(String(index));
+  }
+  cluster.crash(2);
+  await cluster.tick(50);
+  await cluster.restart(2);
+  for (const node of cluster.nodes) expect(await node.read(timesOf)).toEqual(times);
+});
+
+test("a keyed command has a time, and its retry on the next leader is not applied again", async () => {
+  await using cluster = await testCluster({ machine: diary });
+  const leader = await cluster.leader();
+  const { now } = cluster;
+  const first = await leader.write("a", { idempotencyKey: "key" });
+  cluster.crash(leader.id);
+  const next = await cluster.leader();
+  expect(await next.write("a", { idempotencyKey: "key" })).toEqual(first);
+  expect(await next.read(timesOf)).toEqual([now]);
+});
+
+test("a command from a release that did not use the time has none", async () => {
+  await using cluster = await testCluster({ upgradeFrom: list, machine: diary });
+  await cluster.node(1).write("old");
+  for (const id of [1, 2, 3]) await cluster.upgrade(id);
+  await cluster.leader();
+  const { now } = cluster;
+  await cluster.node(1).write("new");
+  expect(await cluster.node(2).read(({ state }) => state.items)).toEqual(["undefined", String(now)]);
+});
+
+test("a state with an optional parameter of its own gets no context, and its entries no stamp", async () => {
+  class Plain extends List {
+    override apply(_: Buffer, source: unknown = "the log"): string {
+      return String(source);
+    }
+  }
+  await using cluster = await testCluster({ machine: () => new MemoryStateMachine(new Plain()) });
+  const contexts = new Set<number>();
+  cluster.network.filter = ({ entries }) => {
+    for (const { context } of entries) contexts.add(context.length);
+    return true;
+  };
+  expect(String(await cluster.node(1).propose("a"))).toBe("the log");
+  expect([...contexts]).toEqual([0]);
+});
+
+test.each([YEAR_MS, -YEAR_MS])("a leader whose clock is off by %d ms uses the others' time", async (ms) => {
+  await using setup = await withClocks({ 2: ms });
+  const { cluster, leadWith } = setup;
+  await leadWith(2);
+  const times = [cluster.now];
+  await cluster.node(2).write("with three clocks");
+  cluster.crash(3);
+  await cluster.tick(700);
+  await cluster.node(2).write("compares two clocks");
+  times.push(cluster.now);
+  await cluster.tick(1);
+  await cluster.node(2).write("with two clocks");
+  expect(await cluster.node(1).read(timesOf)).toEqual([...times, cluster.now]);
+});
+
+test("a leader whose clock is set while it leads keeps the others' time", async () => {
+  await using setup = await withClocks({});
+  const leader = await setup.cluster.leader();
+  await leader.write("a");
+  setup.world.clockOffsetsMs.set(leader.id, YEAR_MS);
+  await leader.write("b");
+  expect(await leader.read(timesOf)).toEqual([setup.cluster.now, setup.cluster.now]);
+});
+
+test("the time does not go back under a leader whose clock is a little behind", async () => {
+  await using setup = await withClocks({ 1: 900 });
+  const { cluster, leadWith } = setup;
+  await leadWith(1);
+  await cluster.node(1).write("a");
+  const first = cluster.now + 900;
+  await leadWith(2);
+  await cluster.node(2).write("b");
+  expect(await cluster.node(3).read(timesOf)).toEqual([first, first]);
+});
+
+test("the simulator replays commands with their times", async () => {
+  const report = await simulate({
+    machine: diary,
+    seeds: 1,
+    steps: 20,
+    workload: ({ node }) => node.write("a"),
+  });
+  expect(report.commands).toBeGreaterThan(0);
+});
