@@ -10,6 +10,7 @@ export const CONDITIONS = [
   "addressTaken",
   "retriesExhausted",
   "permissionsChanged",
+  "keyWasReused",
   "keyWasSkipped",
   "resultNotKept",
 ] as const;
