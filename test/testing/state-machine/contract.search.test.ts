@@ -123,6 +123,24 @@ test("a MemoryStateMachine passes", async () => {
   expect(await failuresOf(stateMachineContract(list, COMMANDS))).toEqual([]);
 });
 
+test("a snapshot that lacks a counter of ids is found although no result shows an id", async () => {
+  class Numbered extends List {
+    #nextId = 0;
+
+    override apply(): string {
+      this.items.push(String(this.#nextId++));
+      return "ok";
+    }
+
+    override restore(snapshot: Buffer): void {
+      super.restore(snapshot);
+      this.#nextId = 0;
+    }
+  }
+  const open = (): MemoryStateMachine => new MemoryStateMachine(new Numbered());
+  expectOnly("such as a counter of ids", await failuresOf(stateMachineContract(open, COMMANDS)));
+});
+
 test("machines that share a variable are told so", async () => {
   let items: string[] = [];
   const open = (): MemoryStateMachine =>
