@@ -9,13 +9,7 @@ import { Readable } from "node:stream";
 import { after, test } from "node:test";
 import { fromBinary } from "@bufbuild/protobuf";
 import { sizeDelimitedDecodeStream } from "@bufbuild/protobuf/wire";
-import {
-  type CallOptions,
-  type Client,
-  Code,
-  createClient,
-  createRouterTransport,
-} from "@connectrpc/connect";
+import { type CallOptions, type Client, Code, createClient } from "@connectrpc/connect";
 import { stateMachineContract, type TestCluster, type TestNode, testCluster } from "raft-node/testing";
 import { encodeCommand, NEWEST_FORMAT } from "./commands.ts";
 import { OutcomeSchema, PlacementService, type Row, RowBatchSchema } from "./gen/placement_pb.ts";
@@ -53,7 +47,7 @@ function startCluster(): Promise<TestCluster<TestNode<Store>>> {
 /** Runs the node's task and handlers. */
 function serve(node: TestNode<Store>): Client<typeof PlacementService> {
   const service = { ...placement(node), heartbeat: trackBrokers(node) };
-  const transport = createRouterTransport((router) => router.service(PlacementService, service));
+  const transport = node.transport((router) => router.service(PlacementService, service));
   return createClient(PlacementService, transport);
 }
 

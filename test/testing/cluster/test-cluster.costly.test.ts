@@ -4,9 +4,12 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { deserialize, serialize } from "node:v8";
+import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
+import { ErrorDetail_Outcome, errorDetail } from "../../../src/client.js";
 import { defineMachine } from "../../../src/database/index.js";
+import { RaftClientService } from "../../../src/gen/raftnode/client_pb.js";
 import { encodeMessage } from "../../../src/raft/core/index.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
@@ -38,6 +41,18 @@ test("a follower lacks its own write when that resolves, as a real one does, but
     expect(follower.machine.state.items).not.toContain(command);
   }
   expect(await follower.read(({ state }) => state.items)).toEqual(["a", "b", "c"]);
+});
+
+test("a client of a node's transport gets the error that a real node gives", async () => {
+  await using cluster = await testCluster({ machine: list, logger: SILENT });
+  const node = await cluster.leader();
+  const transport = node.transport((router) =>
+    router.service(RaftClientService, { write: ({ command }) => node.write(command) }),
+  );
+  const client = createClient(RaftClientService, transport);
+  expect(await client.write({ command: Buffer.from("a") })).toMatchObject({ index: 3n });
+  const error = await client.write({ command: Buffer.alloc(2 ** 21) }).catch((thrown: unknown) => thrown);
+  expect(errorDetail(error)).toMatchObject({ reason: "tooLarge", outcome: ErrorDetail_Outcome.NOT_APPLIED });
 });
 
 class CheckedList extends List {
