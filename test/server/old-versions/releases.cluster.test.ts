@@ -2,9 +2,8 @@
 // write. It was then killed, or in 0.13.0, copied while it ran.
 //
 // Each typed machine and group has three deposits for "ada": 1 with the key "first", 2 without a key, and after the backup 4 with
-// the key "last". The database also has `OLD_ROWS` in 0.13.0, and `SOUND_ROWS` in 0.14.0.
+// the key "last". The database also has `OLD_ROWS` in 0.13.0, and `SOUND_ROWS` later.
 
-import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import {
@@ -12,19 +11,13 @@ import {
   defineDurableMachine,
   defineMachine,
   type Replica,
-  restoreBackup,
-  restoreClusterBackup,
   type Table,
   table,
 } from "../../../src/index.js";
 import { startStore } from "../../store/cluster.js";
 import { clientOf } from "../../support/client.js";
-import { ANY_PORT, quickOptions, startHost, startNode, startWords } from "../../support/nodes.js";
-import { temporaryFolder } from "../../support/temporary-folder.js";
-import { type Release, releasedFolder } from "./released-folders.js";
-
-const { members: _, callBudget, tickIntervalMs, ...QUIET } = quickOptions([ANY_PORT]);
-const GROUP = { callBudget, tickIntervalMs };
+import { ANY_PORT, startHost, startNode, startWords } from "../../support/nodes.js";
+import { folderOf, GROUP, type Place, QUIET, SOURCES } from "./released-nodes.js";
 
 const input = z.object({ name: z.string(), amount: z.number() });
 type Balances = { readonly balances: Table<string, number> };
@@ -118,35 +111,14 @@ const database = defineDatabase({
   leases: { workers: { ttlMs: 86_400_000 } },
 });
 
-interface Place {
-  readonly dataDir: string;
-  readonly clusterId: string;
-}
-
-async function folderOf(release: Release, name: string): Promise<Place> {
-  return { dataDir: releasedFolder(release, name), clusterId: "typed" };
-}
-
-async function restored(release: Release, name: string): Promise<Place> {
-  const place = { dataDir: join(temporaryFolder(), "node"), clusterId: "restored" };
-  const restore = name === "groups" ? restoreClusterBackup : restoreBackup;
-  const members = [{ id: 1, address: "127.0.0.1:7001" }];
-  await restore(releasedFolder(release, `${name}.backup`), { ...place, id: 1, members, restoredBefore: 0 });
-  return place;
-}
-
 function openDatabase(place: Place) {
   return startNode(ANY_PORT, { ...place, ...QUIET, ...GROUP, machine: database });
 }
 
-const SOURCES = [
-  { source: "folder", open: folderOf, hasLastWrite: true },
-  { source: "backup", open: restored, hasLastWrite: false },
-];
-
 const RELEASES = [
   { release: "0.13.0", rows: OLD_ROWS },
   { release: "0.14.0", rows: SOUND_ROWS },
+  { release: "0.15.0", rows: SOUND_ROWS },
 ] as const;
 
 const CASES = RELEASES.flatMap((release) => SOURCES.map((source) => ({ ...release, ...source })));
@@ -178,6 +150,7 @@ describe.each(CASES)("a $source of $release", ({ release, rows, open, hasLastWri
     const replica = await openDatabase(await open(release, "database"));
     await expectDeposits(replica);
     for (const name of tableName.options) expect(await replica.queries.rows(name)).toEqual(rows[name]);
+    if (rows === SOUND_ROWS) expect(await replica.queries.indexed()).toEqual([1, 1, 1, 1]);
   });
 
   test("keeps the rows and the idempotency keys of many groups", async () => {
@@ -202,6 +175,14 @@ describe.each(CASES)("a $source of $release", ({ release, rows, open, hasLastWri
       ["leased", "for a day", true],
     ]);
   });
+});
+
+test("a folder that 0.15.0 has restored keeps its writes, and continues behind their indexes", async () => {
+  const place = { ...(await folderOf("0.15.0", "restored")), clusterId: "restored" };
+  const replica = await startWords(ANY_PORT, { ...place, ...QUIET, ...GROUP });
+  const { result, index } = await replica.write(", continued");
+  expect(`${result}`).toBe("saved, restored, continued");
+  expect(index).toBeGreaterThan(1_000_000_000_005n);
 });
 
 test.each(SOURCES)(

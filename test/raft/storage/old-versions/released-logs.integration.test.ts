@@ -1,5 +1,6 @@
-// Opens logs that version 0.14.0 wrote, and then closed or was killed with. Each group appended entries 2 to 41 in term 2, replaced
-// those from 31 on with 31 to 36 of term 3, and compacted up to 10. Group 9 was removed.
+// Opens logs that a release wrote, and then closed or was killed with. A "cut" one lacks the meta page of its last batch, as after a
+// power cut. Each group appended entries 2 to 41 in term 2, replaced those from 31 on with 31 to 36 of term 3, and compacted up to
+// 10. Group 9 was removed.
 
 import { expect, test } from "vitest";
 import type { Entry } from "../../../../src/gen/eraftpb_pb.js";
@@ -20,13 +21,21 @@ function expectEntries(log: DurableLog, expected: readonly Entry[]): void {
   expect(entriesIn(log).map(shown)).toEqual(expected.map(shown));
 }
 
-test.each([
-  { name: "stopped-log", groupIds: [0n] },
-  { name: "killed-log", groupIds: [0n] },
-  { name: "stopped-groups", groupIds: [0n, 7n, 8n] },
-  { name: "killed-groups", groupIds: [0n, 7n, 8n] },
-])("the folder $name of 0.14.0 opens whole, and can be continued", async ({ name, groupIds }) => {
-  const dir = releasedFolder("0.14.0", name);
+const FOLDERS = [
+  { release: "0.14.0", end: "stopped" },
+  { release: "0.14.0", end: "killed" },
+  { release: "0.15.0", end: "stopped" },
+  { release: "0.15.0", end: "killed" },
+  { release: "0.15.0", end: "cut" },
+] as const;
+
+test.each(
+  FOLDERS.flatMap(({ release, end }) => [
+    { release, name: `${end}-log`, groupIds: [0n] },
+    { release, name: `${end}-groups`, groupIds: [0n, 7n, 8n] },
+  ]),
+)("the folder $name of $release opens whole, and can be continued", async ({ release, name, groupIds }) => {
+  const dir = releasedFolder(release, name);
   const logs = await openGroups(dir);
   expect(logs.groupIds).toEqual(groupIds);
   expect(logs.isRemoved(9n)).toBe(groupIds.length > 1);
