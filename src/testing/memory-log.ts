@@ -12,6 +12,8 @@ import { NO_MEMBERSHIP, toRecord } from "../raft/runtime/membership/membership.j
 import type { DurableLog, LogWrite } from "../raft/runtime/ports/log.js";
 import type { ReceiptStore } from "../raft/runtime/ports/receipts.js";
 import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";
+import { ReceiptBudget } from "../raft/shared/receipt-budget.js";
+import { takeBytes } from "../util/bytes.js";
 import type { Clock } from "../util/clock.js";
 import { systemClock } from "../util/system-clock.js";
 
@@ -210,7 +212,7 @@ interface StoredPage {
 
 /** The receipts of idempotency keys in a `MemoryLog`. As on disk, their changes become durable with the log's next write. */
 export class MemoryReceipts implements ReceiptStore {
-  /** A table's pages are put in order. It is replaced at each change, so that a copy can share it. */
+  /** In the order of their positions. It is replaced at each change, so that a copy can share it. */
   #pages: readonly StoredPage[];
   #changes: (() => void)[] = [];
 
@@ -218,6 +220,7 @@ export class MemoryReceipts implements ReceiptStore {
   constructor(
     readonly flush: () => Promise<void>,
     earlier?: MemoryReceipts,
+    readonly budget: ReceiptBudget = new ReceiptBudget(),
   ) {
     this.#pages = earlier === undefined ? [] : earlier.#pages;
   }
@@ -226,26 +229,31 @@ export class MemoryReceipts implements ReceiptStore {
     return this.#pages.find((each) => each.table === table && each.position >= from)?.page;
   }
 
+  scan(table: number, from: number, bytes: number): readonly Buffer[] {
+    const pages = this.#pages.values().filter((each) => each.table === table && each.position >= from);
+    return takeBytes(pages, bytes, ({ page }) => page.length).map(({ page }) => page);
+  }
+
   put(table: number, position: number, page: Buffer): Promise<void> {
-    this.discard(table, position);
     return new Promise((resolve) => {
       this.#changes.push(() => {
-        this.#pages = [...this.#pages, { table, position, page }];
+        this.#remove(table, position);
+        const at = this.#pages.findLastIndex((each) => each.position < position) + 1;
+        this.#pages = this.#pages.toSpliced(at, 0, { table, position, page });
         resolve();
       });
     });
   }
 
   discard(table: number, position: number): void {
-    this.#changes.push(() => {
-      this.#pages = this.#pages.filter((each) => each.table !== table || each.position !== position);
-    });
+    this.#changes.push(() => this.#remove(table, position));
   }
 
-  clear(): void {
+  clear(): Promise<void> {
     this.#changes.push(() => {
       this.#pages = [];
     });
+    return this.flush();
   }
 
   /** Returns a function that makes the changes so far durable. */
@@ -255,5 +263,9 @@ export class MemoryReceipts implements ReceiptStore {
     return () => {
       for (const change of changes) change();
     };
+  }
+
+  #remove(table: number, position: number): void {
+    this.#pages = this.#pages.filter((each) => each.table !== table || each.position !== position);
   }
 }

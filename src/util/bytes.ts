@@ -18,3 +18,15 @@ export function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
 export function heldBytesOf(payload: string | Uint8Array): number {
   return typeof payload === "string" && /[\u0100-\uffff]/.test(payload) ? 2 * payload.length : payload.length;
 }
+
+/** Takes items until their sizes reach `bytes`, and at least one if there is any. */
+export function takeBytes<T>(items: Iterable<T>, bytes: number, sizeOf: (item: T) => number): T[] {
+  const taken: T[] = [];
+  let left = bytes;
+  for (const item of items) {
+    taken.push(item);
+    left -= sizeOf(item);
+    if (left <= 0) break;
+  }
+  return taken;
+}

@@ -63,8 +63,16 @@ export function runInTurns<T>(work: Work<T>, clock: WorkClock, call?: Cancellabl
   return runInSlices(work, { lane, pause: () => lane.runLater(() => call?.signal.throwIfAborted()) });
 }
 
-/** Runs work that many groups may start at once, such as a snapshot. Even its first step may have to wait for a later turn. */
-export function runInBackground<T>(work: Work<T>, clock: WorkClock): T | Promise<T> {
+/**
+ * Runs work that many groups may start at once, such as a snapshot. Even its first step may have to wait for a later turn.
+ * @param pace is awaited between two slices
+ */
+export function runInBackground<T>(
+  work: Work<T>,
+  clock: WorkClock,
+  pace?: () => Promise<void>,
+): T | Promise<T> {
   const lane = Lane.of(clock, "background");
-  return lane.run(() => runInSlices(work, { lane }));
+  const pause = (): Promise<void> => pace?.().then(() => lane.next()) ?? lane.next();
+  return lane.run(() => runInSlices(work, { lane, pause }));
 }

@@ -6,6 +6,7 @@ import type { Cancel } from "../../util/clock.js";
 import { shown } from "../../util/shown.js";
 import { defined } from "../core/defined.js";
 import type { SpaceState, SpaceWatch } from "../runtime/ports/log.js";
+import type { ReceiptBudget } from "../shared/receipt-budget.js";
 
 const MIB = 1024 ** 2;
 
@@ -32,6 +33,8 @@ export interface SpaceGuardOptions {
   readonly limits: Partial<SpaceLimits>;
   /** Returns the bytes of data in the log file. */
   readonly usedBytes: () => number;
+  /** The kept results of idempotency keys, which are a part of that data. They are a cache, and get only space that is to spare. */
+  readonly results?: Pick<ReceiptBudget, "resultBytes" | "resize">;
   /** Returns the free space that the file system has for this process. */
   readonly freeBytes: () => Promise<number>;
   readonly after: (delayMs: number, run: () => void) => Cancel;
@@ -52,6 +55,9 @@ const LARGE_LOG = 0.5;
  */
 const LOG_NEAR_LIMIT = 0.75;
 const FREE_NEAR_LIMIT = 2;
+/** Results take at most these fractions of the quota, and of the space that other data leaves. */
+const RESULTS_OF_QUOTA = 1 / 8;
+const RESULTS_OF_SPARE = 1 / 2;
 /** `fillCount` increases each time this fraction of the space that a large log may take has been written. */
 const FILL_STEP = 1 / 8;
 /** If other files leave the log less than this fraction of `minFreeBytes`, they have filled the disk, and not the log. */
@@ -161,7 +167,11 @@ export class SpaceGuard implements SpaceWatch {
     const used = this.#options.usedBytes();
     const free = this.#freeBytes ?? Number.POSITIVE_INFINITY;
     const { quotaBytes, minFreeBytes } = this.#limits;
-    this.#state = this.#stateFor(used, free);
+    const { results } = this.#options;
+    const resultBytes = results?.resultBytes ?? 0;
+    const spare = Math.min(quotaBytes - used, free - minFreeBytes) + resultBytes;
+    this.#state = this.#stateFor(used - resultBytes, free);
+    results?.resize(Math.min(RESULTS_OF_QUOTA * quotaBytes, RESULTS_OF_SPARE * spare));
     this.#isLogLarge = used >= Math.min(quotaBytes * LARGE_LOG, Math.max(free - minFreeBytes, 0));
     this.#isLogNearLimit =
       this.#isLogLarge && (used >= quotaBytes * LOG_NEAR_LIMIT || free < minFreeBytes * FREE_NEAR_LIMIT);

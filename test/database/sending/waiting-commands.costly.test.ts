@@ -6,7 +6,7 @@ import { defineDatabase, type RaftNodeError } from "../../../src/index.js";
 import { testCluster } from "../../../src/testing.js";
 import { collectGarbage } from "../../support/garbage.js";
 
-const LARGE = "x".repeat(1024 * 1023);
+const LARGE = "x".repeat(1024 * 1020);
 const machine = defineDatabase({
   tables: {},
   commands: {

@@ -9,6 +9,8 @@ import { SILENT } from "../../../src/raft/runtime/options.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { Group } from "../../support/node-harness.js";
 
+const UNIT = 10_000;
+
 test.each(["applied", "noLeader", "tooLarge", "inboxFull"] as const)(
   "a write beyond the limit is refused until an earlier one has ended as %s",
   async (ending) => {
@@ -19,14 +21,14 @@ test.each(["applied", "noLeader", "tooLarge", "inboxFull"] as const)(
       router: new LeaderRouter({ node, clock }),
       node,
       logger: SILENT,
-      backlog: new CommandBacklog(10),
+      backlog: new CommandBacklog(10.9 * UNIT),
       forward: async () => {
         if (ending !== "applied") throw new RaftNodeError(ending, "from the leader");
         return { index: 1n, result: new Uint8Array() };
       },
     });
-    const write = (bytes: number): Promise<string> =>
-      client.write(Buffer.alloc(bytes), { deadlineMs: 100 }).then(
+    const write = (units: number): Promise<string> =>
+      client.write(Buffer.alloc(units * UNIT), { deadlineMs: 100 }).then(
         () => "applied",
         ({ code, message }: RaftNodeError) => (message.includes("their limit") ? "refused" : code),
       );
@@ -42,3 +44,9 @@ test.each(["applied", "noLeader", "tooLarge", "inboxFull"] as const)(
     await group.stop();
   },
 );
+
+test("commands of one byte are refused before their calls fill the limit with 2 KiB each", () => {
+  const backlog = new CommandBacklog(1000 * 2048);
+  const reserved = Array.from({ length: 1000 }, () => backlog.reserve(1));
+  expect([reserved.at(500), reserved.at(-1)]).toEqual([expect.any(Function), expect.any(RaftNodeError)]);
+});

@@ -22,11 +22,17 @@ import { entriesOf, MEMBERS, openGroup, openGroups, openLog, WITHOUT_TIMERS, wri
 const MIB = 1024 ** 2;
 const LIMITS: SpaceLimits = { quotaBytes: 1000, minFreeBytes: 400, reserveBytes: 100 };
 
-function guarded(limits: Partial<SpaceLimits> = LIMITS) {
+function guarded(limits: Partial<SpaceLimits> = LIMITS, resultBytes = 0) {
+  const results = {
+    resultBytes,
+    maxBytes: 0,
+    resize: (bytes: number) => void Object.assign(results, { maxBytes: bytes }),
+  };
   const disk = { used: 0, free: 10_000, checks: 0 };
   const clock = new ManualClock();
   const guard = new SpaceGuard({
     limits,
+    results,
     usedBytes: () => disk.used,
     freeBytes: async () => {
       disk.checks += 1;
@@ -41,7 +47,7 @@ function guarded(limits: Partial<SpaceLimits> = LIMITS) {
     await guard.check();
     return guard.state;
   };
-  return { guard, disk, clock, notified, at };
+  return { guard, disk, clock, notified, results, at };
 }
 
 test("the quota leads to full, then exhausted, and to ok again 10% below it", async () => {
@@ -54,6 +60,16 @@ test("the quota leads to full, then exhausted, and to ok again 10% below it", as
   expect(await at(900, 10_000)).toBe("full");
   expect(await at(899, 10_000)).toBe("ok");
   expect(await at(999, 10_000)).toBe("ok");
+});
+
+test.each([
+  { used: 100, free: 10_000, state: "ok", maxBytes: 125 },
+  { used: 1000, free: 10_000, state: "ok", maxBytes: 50 },
+  { used: 1100, free: 10_000, state: "full", maxBytes: 0 },
+  { used: 100, free: 420, state: "ok", maxBytes: 60 },
+])("kept results fill no quota, and get half of the space that other data leaves: %o", async (row) => {
+  const { at, results } = guarded(LIMITS, 100);
+  expect([await at(row.used, row.free), results.maxBytes]).toEqual([row.state, row.maxBytes]);
 });
 
 test("low free space leads to full, then exhausted, and to ok again 25% above it", async () => {

@@ -8,6 +8,7 @@ import type { Cancel, Clock } from "../../../util/clock.js";
 import type { Work } from "../../../util/work.js";
 import { StorageError } from "../../core/errors.js";
 import type { LogIndex } from "../../core/types.js";
+import type { ReceiptHolder } from "../../shared/receipt-budget.js";
 import type { KnownResult, ReceiptStore } from "../ports/receipts.js";
 import type { SnapshotSink } from "../ports/snapshot-store.js";
 import { CALL_KEY_RETENTION_MS } from "./key-rules.js";
@@ -19,16 +20,14 @@ import { isTag, withoutStamp } from "./tag.js";
 /** The table of the head: the time and `through`. It exists once a keyed entry has reached the log, and not during an import. */
 const HEAD = 0;
 const HEAD_BYTES = 16;
-/** With one more key, a page still fits into four pages of LMDB. */
-const FULL_PAGE_BYTES = 16_000;
-/** A write of the log takes a page along before it is full, but not more often than this. */
-const MIN_PAGE_MS = 25;
+const MAX_OPEN_BYTES = 16_000;
+/** A write of the log takes the latest receipts along, but not more often than this. */
+const MIN_SEAL_MS = 25;
 /** A receipt waits this long for a write of its group, and as long again for one of any group, before it gets its own. */
 const WRITE_DELAY_MS = 250;
-const MAX_UNFLUSHED_BYTES = 4 * 1024 * 1024;
-/** With few writes, each receipt has its own page. A batch of too many pages would block the event loop, however small they are. */
-const MIN_PAGE_WEIGHT = 2 * 1024;
-const EXPIRED_PAGES_PER_STEP = 512;
+/** A larger batch would block the event loop. */
+const MAX_UNWRITTEN_WEIGHT = 4 * 1024 * 1024;
+const EXPIRED_PAGES_PER_STEP = 1_024;
 const MIN_EXPIRY_DELAY_MS = 1_000;
 
 export class Receipts {
@@ -42,9 +41,15 @@ export class Receipts {
   /** Whether the group has written its log since the timer for writes last fired. */
   #hasAppended = false;
   #isImporting = false;
-  #unflushedBytes = 0;
+  #isFlushing = false;
   #cancelWrite: Cancel | undefined;
   #cancelExpiry: Cancel | undefined;
+  readonly #holder: ReceiptHolder = {
+    usage: () => ({ keys: this.count, resultBytes: this.#tables?.results.fileBytes ?? 0 }),
+    oldestResultsMs: () => this.#epochMs + (this.#tables?.results.oldestMs ?? Number.POSITIVE_INFINITY),
+    dropOldestResults: () => this.#orFail(() => this.#tables?.results.dropOldest()),
+    flush: () => this.store.flush().catch(this.#failed),
+  };
 
   constructor(
     private readonly store: ReceiptStore,
@@ -71,32 +76,46 @@ export class Receipts {
     return this.#tables?.results.count ?? 0;
   }
 
-  /** Reads the stored receipts. Returns false if an import has left only a part of them, which is then ignored. */
+  /** The keys that the process may still take. */
+  get keysLeft(): number {
+    return this.store.budget.keysLeft;
+  }
+
+  /**
+   * Reads the stored receipts, and merges pages that are not full. Returns false if an import has left only a part of them, which is
+   * then ignored. Call `pace` between its slices.
+   */
   *load(): Work<boolean> {
     const head = this.store.seek(HEAD, 0);
     const tables = new ReceiptTables(this.store);
-    if (head === undefined) return tables.pages(0).next().done === true;
-    const { last, timeMs } = yield* tables.load();
+    if (head === undefined) return !tables.hasStoredPages;
     this.#tables = tables;
+    const { last, timeMs } = yield* tables.load();
     this.#epochMs = this.clock.nowMs() - Math.max(timeMs, head.readDoubleBE(0));
     this.#through = Math.max(last, head.readDoubleBE(8));
     return true;
+  }
+
+  /** Writes the changes so far, if they fill a batch. */
+  async pace(): Promise<void> {
+    if (this.#fillsBatch) await this.store.flush();
   }
 
   /** Starts the timers, which `halt` must end. */
   begin(fail: (error: unknown) => void): void {
     this.#fail = fail;
     this.seal();
+    this.store.budget.join(this.#holder);
   }
 
   find(tag: Uint8Array): Receipt | undefined {
     return this.#tables?.find(tag);
   }
 
+  /** Callers may get the same bytes. */
   resultAt(index: LogIndex): KnownResult {
     if (this.#isImporting || index > this.#through) return "pending";
-    const result = this.#tables?.results.get(Number(index));
-    return result === undefined ? "none" : Buffer.from(result);
+    return this.#tables?.resultAt(Number(index)) ?? "none";
   }
 
   /** Must be called before entries are written to the log. The head tells a start that it must search the log for keys. */
@@ -104,7 +123,7 @@ export class Receipts {
     if (this.#tables === undefined && entries.some(isKeyed)) this.#createTables();
     if (this.#cancelWrite === undefined || entries.length === 0) return;
     this.#hasAppended = true;
-    if (this.#nowMs - this.#sealedMs >= MIN_PAGE_MS) this.seal();
+    if (this.#nowMs - this.#sealedMs >= MIN_SEAL_MS) this.seal();
   }
 
   /** Must be called for each keyed entry, in order. A replay repeats some. @param result undefined if it is not known */
@@ -113,8 +132,8 @@ export class Receipts {
     if (at <= this.#through) return;
     const tables = this.#tables ?? this.#createTables();
     this.#through = at;
-    const pageBytes = tables.add(at, withoutStamp(context), data.length === 0 ? "skipped" : result);
-    if (pageBytes >= FULL_PAGE_BYTES) this.#sealFull(pageBytes);
+    const openBytes = tables.add(at, withoutStamp(context), data.length === 0 ? "skipped" : result);
+    if (openBytes >= MAX_OPEN_BYTES) this.#sealFull();
     this.#cancelWrite ??= this.#after(WRITE_DELAY_MS, this.#writeBehind);
   }
 
@@ -123,14 +142,14 @@ export class Receipts {
     if (this.#isImporting) return;
     this.#sealedMs = this.#nowMs;
     this.#tables?.seal(this.#sealedMs);
-    this.#tables?.limitResults();
+    this.#limitResults();
     this.#scheduleExpiry();
   }
 
   /** Resolves when all receipts are durable. */
   save(): Promise<void> {
     this.seal();
-    return this.#flush();
+    return this.store.flush();
   }
 
   /** Writes the receipts up to this index as the beginning of a snapshot. */
@@ -150,20 +169,23 @@ export class Receipts {
     this.#isImporting = true;
     const tables = new ReceiptTables(this.store);
     this.#tables = tables;
-    this.store.clear();
-    await this.#flush();
+    this.store.budget.update(this.#holder);
+    await this.store.clear();
     for await (const block of reader.blocks()) {
       const page = new Page(block.subarray(1));
       // A backup's body can also be the initial state of a group, whose log begins anew.
       if (page.last > index) continue;
       page.timeMs += this.#nowMs;
-      tables.put(block.readUInt8(0), page);
-      this.#unflushedBytes += Math.max(block.length, MIN_PAGE_WEIGHT);
-      if (this.#unflushedBytes >= MAX_UNFLUSHED_BYTES) await this.#flush();
+      tables.import(block.readUInt8(0), page);
+      if (!this.#fillsBatch) continue;
+      this.#limitResults();
+      await this.store.flush();
     }
+    tables.sealImported();
+    this.#limitResults();
     this.#through = Number(index);
     this.#putHead();
-    await this.#flush();
+    await this.store.flush();
     this.#isImporting = false;
     this.#scheduleExpiry();
   }
@@ -173,8 +195,17 @@ export class Receipts {
     this.#fail = undefined;
     this.#cancelWrite?.();
     this.#cancelExpiry?.();
-    // The node may have failed because a page is damaged, so nothing is read.
-    if (!this.#isImporting) this.#tables?.seal(this.#nowMs);
+    this.store.budget.leave(this.#holder);
+    // The node may have failed because a page is damaged.
+    if (!this.#isImporting) this.#tables?.sealWithoutReading(this.#nowMs);
+  }
+
+  get #hasUnwrittenPages(): boolean {
+    return this.#tables !== undefined && this.#tables.unwrittenWeight > 0;
+  }
+
+  get #fillsBatch(): boolean {
+    return this.#tables !== undefined && this.#tables.unwrittenWeight >= MAX_UNWRITTEN_WEIGHT;
   }
 
   get #nowMs(): number {
@@ -196,37 +227,38 @@ export class Receipts {
 
   /** A block is the number of a table and a page, whose time counts from the moment of the snapshot. */
   *#blocks(upTo: number): Generator<Uint8Array> {
-    for (const [table, stored] of this.#tables?.pages(upTo) ?? []) {
-      const page = stored.copyUpTo(upTo);
-      if (page === undefined) continue;
-      page.timeMs -= this.#nowMs;
-      yield Buffer.concat([Buffer.of(table), page.bytes]);
+    for (const [table, page] of this.#tables?.pages(upTo) ?? []) {
+      const block = Buffer.concat([Buffer.of(table), page.bytes]);
+      new Page(block.subarray(1)).timeMs -= this.#nowMs;
+      yield block;
     }
   }
 
   /** A node that applies a long backlog may not write its log meanwhile. */
-  #sealFull(pageBytes: number): void {
-    if (this.#tables?.hasUnwrittenPages === false) this.#unflushedBytes = 0;
+  #sealFull(): void {
     this.seal();
-    this.#unflushedBytes += pageBytes;
-    if (this.#unflushedBytes >= MAX_UNFLUSHED_BYTES) this.#flushInBackground();
+    if (!this.#fillsBatch || this.#isFlushing) return;
+    this.#isFlushing = true;
+    this.store.flush().then(() => {
+      this.#isFlushing = false;
+    }, this.#failed);
   }
 
-  #flush(): Promise<void> {
-    this.#unflushedBytes = 0;
-    return this.store.flush();
+  #limitResults(): void {
+    this.#tables?.limitResults();
+    this.store.budget.update(this.#holder);
   }
 
   #flushInBackground(): void {
-    this.#flush().catch((error: unknown) => this.#fail?.(error));
+    this.store.flush().catch(this.#failed);
   }
 
   readonly #writeBehind = (): void => {
-    const isLogIdle = !this.#hasAppended && this.#tables?.hasUnwrittenPages === true;
+    const isLogIdle = !this.#hasAppended && this.#hasUnwrittenPages;
     this.#hasAppended = false;
     this.seal();
     if (isLogIdle) this.#flushInBackground();
-    const isDone = isLogIdle || this.#tables?.hasUnwrittenPages !== true;
+    const isDone = isLogIdle || !this.#hasUnwrittenPages;
     this.#cancelWrite = isDone ? undefined : this.#after(WRITE_DELAY_MS, this.#writeBehind);
   };
 
@@ -245,6 +277,7 @@ export class Receipts {
     this.#tables?.seal(this.#nowMs);
     const before = this.count;
     this.#tables?.expire(this.#nowMs, EXPIRED_PAGES_PER_STEP);
+    this.store.budget.update(this.#holder);
     this.#putHead();
     // A log that is full of receipts gets no other write.
     if (this.count < before && this.#cancelWrite === undefined) this.#flushInBackground();
@@ -253,14 +286,22 @@ export class Receipts {
 
   #after(delayMs: number, run: () => void): Cancel | undefined {
     if (this.#fail === undefined) return undefined;
-    return this.clock.after(delayMs, () => {
-      try {
-        run();
-      } catch (error) {
-        this.#fail?.(error);
-      }
-    });
+    return this.clock.after(delayMs, () => this.#orFail(run));
   }
+
+  #orFail(run: () => void): void {
+    try {
+      run();
+    } catch (error) {
+      this.#failed(error);
+    }
+  }
+
+  /** It leaves the budget at once, so that no other group runs into the same failure. */
+  readonly #failed = (error: unknown): void => {
+    this.store.budget.leave(this.#holder);
+    this.#fail?.(error);
+  };
 }
 
 export function isKeyed({ context, entryType }: Entry): boolean {

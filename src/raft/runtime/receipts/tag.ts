@@ -2,6 +2,7 @@
 // hash of the request. The command itself is unchanged. A stamp may follow the tag.
 
 import { hash } from "node:crypto";
+import { InvariantViolation } from "../../core/errors.js";
 import { STAMP_BYTES } from "../time/stamp.js";
 
 /** The number of a retention is also that of its table of receipts. */
@@ -46,14 +47,14 @@ export function withoutStamp(context: Uint8Array): Uint8Array {
 }
 
 export function retentionOf(tag: Uint8Array): number {
-  return tag[RETENTION_AT] ?? 0;
+  return byteAt(tag, RETENTION_AT);
 }
 
 /** Returns 32 bits of the key's hash. Each of its three words is independent of the others. */
 export function keyWord(tag: Uint8Array, word: 0 | 1 | 2): number {
   const at = KEY_AT + 4 * word;
-  const low = (tag[at] ?? 0) | ((tag[at + 1] ?? 0) << 8) | ((tag[at + 2] ?? 0) << 16);
-  return (low | ((tag[at + 3] ?? 0) << 24)) >>> 0;
+  const low = byteAt(tag, at) | (byteAt(tag, at + 1) << 8) | (byteAt(tag, at + 2) << 16);
+  return (low | (byteAt(tag, at + 3) << 24)) >>> 0;
 }
 
 export function isSameKey(one: Uint8Array, other: Uint8Array): boolean {
@@ -62,4 +63,11 @@ export function isSameKey(one: Uint8Array, other: Uint8Array): boolean {
 
 export function isSameRequest(one: Uint8Array, other: Uint8Array): boolean {
   return Buffer.compare(one.subarray(0, TAG_BYTES), other.subarray(0, TAG_BYTES)) === 0;
+}
+
+function byteAt(tag: Uint8Array, at: number): number {
+  const byte = tag[at];
+  if (byte === undefined)
+    throw new InvariantViolation(`the tag of an idempotency key has only ${tag.length} bytes`);
+  return byte;
 }

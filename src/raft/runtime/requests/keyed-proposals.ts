@@ -17,8 +17,6 @@ import type { Receipt } from "../receipts/receipt-tables.js";
 import { keyWord } from "../receipts/tag.js";
 import type { EntryCalls, EntryWaiter } from "./entry-calls.js";
 
-/** Bounds the memory of their index, which takes up to 24 bytes for each. */
-const MAX_RECEIPTS = 20_000_000;
 const ANSWER_HOOKS = { outcome: () => "a command with this idempotencyKey has already run" };
 
 interface Applied {
@@ -40,6 +38,8 @@ export class KeyedProposals<P extends KeyedProposal> {
   #term: Term = 0n;
   /** The proposals that were set aside, and are decided again when something has changed. */
   readonly #waiting = new Set<P>();
+  /** The results that the other members are being asked for. The retries of a key share the request and its response. */
+  readonly #queries = new Map<LogIndex, Promise<KnownResult>>();
   #support: "unknown" | "checking" | "known" = "unknown";
 
   constructor(
@@ -77,7 +77,7 @@ export class KeyedProposals<P extends KeyedProposal> {
       this.#waiting.add(proposal);
       return false;
     }
-    if (receipts.count + this.#pending.size >= MAX_RECEIPTS) {
+    if (this.#pending.size >= receipts.keysLeft) {
       proposal.call.reject(tooManyKeys());
       return false;
     }
@@ -135,13 +135,22 @@ export class KeyedProposals<P extends KeyedProposal> {
     if (receipt.isSkipped) throw skipped(receipt);
     const own = this.#read(() => this.parts.receipts.resultAt(index));
     // A crash takes the last results of a node, which may lead again afterwards.
-    const result = typeof own === "string" ? await bestOf(this.parts.queryResult(index)) : own;
+    const result = typeof own === "string" ? await this.#query(index) : own;
     if (result === "none") throw outcomeDisplaced();
     if (result !== "pending") return { index, result };
     throw new RaftNodeError(
       "proposalDropped",
       "a command with this idempotencyKey has already run, and the members that may have its result are slow or catching up",
     );
+  }
+
+  #query(index: LogIndex): Promise<KnownResult> {
+    let query = this.#queries.get(index);
+    if (query === undefined) {
+      query = bestOf(this.parts.queryResult(index)).finally(() => this.#queries.delete(index));
+      this.#queries.set(index, query);
+    }
+    return query;
   }
 
   /** Damage to the receipts stops the node, as it does in the rest of the log. */
@@ -177,10 +186,10 @@ function pendingKey(tag: Uint8Array): number {
 }
 
 function otherBytes({ index }: Receipt): RaftNodeError {
-  return invalid(
+  const problem =
     `this idempotencyKey was used for another command, at index ${index}: use a new key for each command. A retry must ` +
-      "have the same bytes, including any time or random value, unless the node's program passes a fingerprint to write",
-  );
+    "have the same bytes, or else the same fingerprint, method and caller";
+  return withFacts(invalid(problem), { condition: "keyWasReused" });
 }
 
 function skipped({ index }: Receipt): RaftNodeError {
@@ -195,6 +204,7 @@ function notEnabled(obstacle: string): RaftNodeError {
 function tooManyKeys(): RaftNodeError {
   return new RaftNodeError(
     "noSpace",
-    `the group has ${MAX_RECEIPTS} receipts of idempotency keys, and accepts a new key when one has expired: use fewer keys, or more groups`,
+    "the leader's groups have reached their limit of idempotency keys, and accept a new key when one has expired: use fewer keys, " +
+      "or raise the log's quotaBytes, with which the limit grows",
   );
 }

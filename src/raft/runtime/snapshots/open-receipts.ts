@@ -27,7 +27,8 @@ export async function openReceipts(replica: Replica, keys: KeyedWrites, clock: C
   // Most groups have nothing to read, and need not wait for their turn.
   const work = receipts.load();
   const first = work.next();
-  const isWhole = first.done === true ? first.value : await runInBackground(work, clock);
+  const isWhole =
+    first.done === true ? first.value : await runInBackground(work, clock, () => receipts.pace());
   // The leader's snapshot will bring the receipts with the state.
   if (isStateLost(replica)) return;
   await finishImport(replica, receipts, isWhole);

@@ -89,7 +89,7 @@ test("a client can tell a lost result from a refusal by the condition, on every 
     errorDetail(toConnectError(error, "write", NO_LEADER))?.condition;
   for (const node of cluster.nodes) {
     expect(await node.write("a", KEY).catch(conditionOf)).toBe("resultNotKept");
-    expect(await node.write("b", KEY).catch(conditionOf)).toBeUndefined();
+    expect(await node.write("b", KEY).catch(conditionOf)).toBe("keyWasReused");
   }
 });
 

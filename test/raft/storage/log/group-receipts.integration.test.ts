@@ -80,6 +80,34 @@ test("a group that is removed and readmitted has no receipts", async () => {
   expect(stores.map(positionsIn)).toEqual([[], [5]]);
 });
 
+test("many pages are deleted in several batches, by an import and with their group", async () => {
+  const logs = await openGroups(temporaryFolder());
+  const store = (await openGroup(logs, 7n)).receiptStore();
+  for (const remove of [() => store.clear(), () => logs.removeGroup(7n)]) {
+    for (let position = 1; position <= 13_000; position += 1) void put(store, position);
+    await store.flush();
+    const { batches } = logs.stats();
+    await remove();
+    expect(positionsIn(store)).toEqual([]);
+    expect(logs.stats().batches - batches).toBeGreaterThan(3);
+  }
+});
+
+test("a start deletes the pages that the removal of a group has left, even damaged ones", async () => {
+  const dir = temporaryFolder();
+  const file = join(dir, "raft.mdb");
+  const first = await openGroups(dir);
+  const other = (await openGroup(first, 8n)).receiptStore();
+  const left = (await openGroup(first, 7n)).receiptStore();
+  await first.removeGroup(7n);
+  await Promise.all([put(left, 12345), other.flush()]);
+  await first.close();
+  writeFileSync(file, damaged(readFileSync(file), Buffer.from("page 12345")));
+  const logs = await openGroups(dir);
+  await logs.readmitGroup(7n, { hardState: newHardState(1n, 0n, 0n), membership: MEMBERS });
+  expect(positionsIn((await openGroup(logs, 7n)).receiptStore())).toEqual([]);
+});
+
 testUnlessWindows(
   "a compaction of the file keeps the receipts, with the changes that are made meanwhile",
   async () => {
@@ -89,7 +117,7 @@ testUnlessWindows(
       (await openGroup(logs, 0n)).receiptStore(),
       (await openGroup(logs, 7n)).receiptStore(),
     ];
-    const positions = Array.from({ length: 300 }, (_, at) => at + 1);
+    const positions = Array.from({ length: 2_500 }, (_, at) => at + 1);
     for (const position of positions) void put(queue, position);
     await queue.flush();
     let isCompacted = false;
@@ -101,7 +129,7 @@ testUnlessWindows(
       next += 1;
       positions.push(next);
       queue.discard(TABLE, positions.shift() ?? 0);
-      replaced.clear();
+      await replaced.clear();
       await Promise.all([put(queue, next), put(replaced, next), queue.flush()]);
     }
     expect(await compaction).toBe(true);

@@ -1,10 +1,11 @@
 // Copies the receipts of idempotency keys into another file. Those that batches change meanwhile are copied again.
 
+import { takeBytes } from "../../../../util/bytes.js";
 import type { LogEnvironment } from "../environment.js";
 import { KeyChanges } from "../key-changes.js";
-import type { StoredItem } from "../write-set.js";
 
-const SLICE_ITEMS = 64;
+const SLICE_ITEMS = 1_024;
+const SLICE_BYTES = 1024 * 1024;
 /** Appended to a key to get the smallest key after it. */
 const AFTER = Buffer.from([0]);
 
@@ -15,8 +16,7 @@ export class KeyCopy {
   constructor(private readonly from: LogEnvironment) {}
 
   /** Must be called when a batch with changes is on disk. */
-  written({ cleared, pages }: KeyChanges): void {
-    for (const groupId of cleared) this.#missed.clear(groupId);
+  written({ pages }: KeyChanges): void {
     for (const { key, record } of pages.values()) this.#missed.set(key, record);
   }
 
@@ -29,11 +29,13 @@ export class KeyCopy {
     if (keys === undefined) return false;
     const changes = this.#missed;
     this.#missed = new KeyChanges();
-    const items: StoredItem[] = [...keys.getRange({ start: this.#next, limit: SLICE_ITEMS })];
+    const range = keys.getRange({ start: this.#next, limit: SLICE_ITEMS });
+    const items = takeBytes(range, SLICE_BYTES, ({ value }) => value.length);
     for (const { key, value } of items) changes.set(key, value);
     const last = items.at(-1);
     if (last !== undefined) this.#next = Buffer.concat([last.key, AFTER]);
     await to.fillKeys(changes);
-    return items.length === SLICE_ITEMS;
+    const bytes = items.reduce((sum, { value }) => sum + value.length, 0);
+    return items.length === SLICE_ITEMS || bytes >= SLICE_BYTES;
   }
 }
