@@ -2,12 +2,23 @@
 // so that one run shows everything that needs fixing. The last line gives the totals.
 
 import { spawnSync } from "node:child_process";
-import { existsSync, mkdtempSync, readFileSync, realpathSync, rmSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
+import manifest from "../package.json" with { type: "json" };
+import lock from "../package-lock.json" with { type: "json" };
+import { changedFiles, isManual, likeliestTests } from "./changed-tests.mjs";
 import { checkLastRelease } from "./last-release.mjs";
-import { versionsIn, withOldestConnect } from "./oldest-connect.mjs";
+import { installOldestConnect } from "./oldest-connect.mjs";
 import { CHECKOUT, runProgram, runTool } from "./run-tool.mjs";
 import { STATIC_CHECKS } from "./static-checks.mjs";
 import { REPORT_FLAGS, readTestReport } from "./test-report.mjs";
@@ -19,11 +30,11 @@ const { CHECK_COMMAND = "npm run check --", CHECK_SKIPPED = "" } = process.env;
 const FAILED_FILE = /^test\/\S+\.test\.ts/;
 /** These steps run the manual's commands as printed, and some of those call curl. */
 const STEPS_WITH_CURL = ["e2e", "release"];
-/** The step e2e includes these tests, so they run only if they are named. */
-const NAMED_ONLY = ["smoke"];
+/** Other steps include these tests, so they run only if they are named. */
+const NAMED_ONLY = ["smoke", "changed"];
 
 /**
- * Each step runs an npm script, or only some of its `paths` and `titles`. Without `prepare`, it uses this checkout.
+ * Each step runs an npm script, or only some of its `paths` and `titles`. `prepare` returns its environment.
  * Tests with real clocks leave the cores idle while they wait. A step without tight deadlines can use that time: it starts in the
  * background with the step that `beside` names, if that is selected too.
  */
@@ -34,10 +45,11 @@ const TEST_STEPS = {
     paths: ["test/e2e/package.e2e.test.ts", "test/e2e/failover.e2e.test.ts"],
     titles: ["when installed from a release archive", "when the leader is killed"],
   },
+  changed: { paths: () => likeliestTests(changedFiles(flags.since)), mayAllSkip: true },
   rpc: {
     script: "test:cluster",
     paths: ["test/rpc/", "test/client/cluster/", "test/protocol/"],
-    prepare: () => withOldestConnect(CHECKOUT, scratch),
+    prepare: () => installOldestConnect(CHECKOUT),
   },
   cluster: { script: "test:cluster" },
   e2e: { script: "test:e2e" },
@@ -68,19 +80,20 @@ process.exitCode = await runAll();
 
 function parse() {
   try {
-    const options = {
-      "no-tests": { type: "boolean" },
-      only: { type: "string", multiple: true },
-    };
+    const options = { only: { type: "string", multiple: true }, since: { type: "string" } };
     const { values, positionals } = parseArgs({ options, allowPositionals: true });
     const unknown = positionals.find((name) => !NAMES.includes(name));
     if (unknown !== undefined) throw new Error(`there is no step named "${unknown}"`);
-    if (values["no-tests"]) return { flags: values, names: ["static"] };
+    // Only the step `changed` has tests that read the manual.
+    if (positionals.includes("changed") && isManual(changedFiles(values.since)))
+      return { flags: values, names: positionals.filter((name) => name !== "test" && name !== "smoke") };
     if (positionals.length > 0) return { flags: values, names: positionals };
     return { flags: values, names: NAMES.filter((name) => !NAMED_ONLY.includes(name)) };
   } catch (error) {
     console.error(error.message);
-    console.error(`usage: npm run check -- [STEP...] [--only PATH]...\nsteps: ${NAMES.join(", ")}`);
+    console.error(
+      `usage: npm run check -- [STEP...] [--only PATH]... [--since COMMIT]\nsteps: ${NAMES.join(", ")}`,
+    );
     process.exit(2);
   }
 }
@@ -99,6 +112,7 @@ function printSummary(results) {
   console.log(`\n=== summary (${process.uptime().toFixed(1)} s)`);
   for (const { title, verdict, details } of results)
     console.log(`${verdict.padEnd(7)} ${title} (${details})`);
+  printList("The slowest test files:", recordTimes(results));
   printList("This machine skips:", CHECK_SKIPPED.split("\n").filter(Boolean));
   const failures = results.flatMap(({ title, failures }) =>
     failures.map((failure) => `${title}: ${failure}`),
@@ -109,6 +123,17 @@ function printSummary(results) {
   const sum = (count) => results.reduce((total, result) => total + result[count], 0);
   const skipped = sum("skipped") > 0 ? `, ${sum("skipped")} skipped` : "";
   console.log(`\n${sum("passed")} passed, ${failures.length} failed${skipped}`);
+}
+
+/** Saves the times in the form of test/durations.json, and returns the lines of the slowest files. */
+function recordTimes(results) {
+  const times = results.flatMap(({ times = [] }) => times).filter(([, seconds]) => seconds > 1);
+  const steps = Object.fromEntries(results.map(({ title, seconds }) => [title, Math.round(seconds)]));
+  const files = Object.fromEntries(times.toSorted());
+  mkdirSync(join(CHECKOUT, "reports"), { recursive: true });
+  writeFileSync(join(CHECKOUT, "reports/durations.json"), `${JSON.stringify({ steps, files }, null, 2)}\n`);
+  const slowest = times.toSorted(([, a], [, b]) => b - a).slice(0, 10);
+  return slowest.map(([file, seconds]) => `${String(seconds).padStart(4)} s ${file}`);
 }
 
 function printList(heading, lines) {
@@ -171,7 +196,7 @@ async function runStep({ name, title, run }, backgroundLog) {
   });
   const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
   const details = [`${seconds} s`, outcome.versions].filter(Boolean).join(", ");
-  return { ...outcome, name, title, verdict: verdictOf(outcome), details };
+  return { ...outcome, name, title, seconds, verdict: verdictOf(outcome), details };
 }
 
 function verdictOf({ passed, skipped, failures }) {
@@ -199,22 +224,30 @@ function buildSite(_, backgroundLog) {
 /** Runs the command of the step's npm script, with a report for the summary. */
 async function runTests(name, backgroundLog) {
   const { script, prepare, mayAllSkip, ...selection } = TEST_STEPS[name];
-  const { paths = [], titles = [] } = flags.only ? { paths: flags.only } : selection;
+  const { paths: chosen = [], titles = [] } = flags.only ? { paths: flags.only } : selection;
+  const paths = typeof chosen === "function" ? chosen() : chosen;
+  if (paths !== chosen && paths.length === 0) return { passed: 0, skipped: 0, failures: [] };
   // Vitest ignores a path that matches nothing, as long as another one matches.
   const missing = paths.find((path) => !existsSync(join(CHECKOUT, path)));
   if (missing !== undefined) throw new Error(`${missing} does not exist`);
-  const checkout = prepare?.() ?? CHECKOUT;
-  const { scripts } = JSON.parse(readFileSync(join(checkout, "package.json"), "utf8"));
+  const env = prepare?.();
   const report = join(scratch, `${name}.json`);
-  const args = [...scripts[script].split(" ").slice(1), ...paths, ...REPORT_FLAGS, `--outputFile=${report}`];
+  const args = [
+    ...(manifest.scripts[script] ?? "vitest run").split(" ").slice(1),
+    ...paths,
+    ...REPORT_FLAGS,
+    `--outputFile=${report}`,
+  ];
   if (titles.length > 0) args.push(`--testNamePattern=${titles.join("|")}`);
   if (backgroundLog !== undefined) args.push("--no-file-parallelism");
-  const succeeded = await runTool("vitest/vitest.mjs", args, { checkout, backgroundLog });
-  const { passed, skipped, failures } = readTestReport(report);
+  const succeeded = await runTool("vitest/vitest.mjs", args, { env, backgroundLog });
+  const { passed, skipped, failures, times } = readTestReport(report);
   if (failures.length === 0) {
     const least = mayAllSkip ? 0 : Math.max(titles.length, 1);
     if (!succeeded) failures.push("Vitest failed outside of any test; see its output above");
     else if (passed < least) failures.push(`${passed} tests ran, but the step needs at least ${least}`);
   }
-  return { passed, skipped: titles.length > 0 ? 0 : skipped, failures, versions: versionsIn(checkout) };
+  const connect = env?.OLDEST_CONNECT ?? lock.packages["node_modules/@connectrpc/connect"].version;
+  const versions = `Node.js ${process.versions.node}, Connect ${connect}`;
+  return { passed, skipped: titles.length > 0 ? 0 : skipped, failures, times, versions };
 }

@@ -1,54 +1,30 @@
-// Prepares the oldest Connect that package.json allows, for `npm run check`. The lock file has the newest, but Connect's plugin for
-// Fastify holds its users at an older one. It is installed in a copy of the checkout, so that every import and child process finds
-// it, and the checkout stays unchanged.
+// Lets tests run with the oldest Connect that package.json allows. The lock file has the newest, but Connect's plugin for Fastify
+// holds its users at an older one. A process that imports this file with `OLDEST_CONNECT` set loads that version instead.
 
-import { execSync } from "node:child_process";
-import { cpSync, readFileSync, writeFileSync } from "node:fs";
-import { basename, join, relative } from "node:path";
+import { execFileSync } from "node:child_process";
+import { registerHooks } from "node:module";
+import { join } from "node:path";
+import manifest from "../package.json" with { type: "json" };
 
-const CONNECT_PACKAGES = ["@connectrpc/connect", "@connectrpc/connect-node", "@connectrpc/connect-web"];
-const NOT_COPIED = [".git", "coverage", "data", "dist", "reports"];
-const INSTALL_TIMEOUT_MS = 10 * 60_000;
+const PACKAGES = ["connect", "connect-node", "connect-web"].map((name) => `@connectrpc/${name}`);
+const OLDEST = manifest.peerDependencies["@connectrpc/connect"].replace("^", "");
+/** It is within node_modules, so that its packages share all others with the checkout. */
+const FOLDER = "node_modules/.oldest-connect";
+const NEWEST = /(?<!\.oldest-connect)\/(node_modules\/@connectrpc\/connect(?:-node|-web)?\/)/;
 
-/** @returns {string} the folder of the copy */
-export function withOldestConnect(checkout, scratch) {
-  const folder = join(scratch, "raft-node");
-  const filter = (path) =>
-    basename(path) !== "node_modules" && !NOT_COPIED.includes(relative(checkout, path));
-  cpSync(checkout, folder, { recursive: true, filter });
-  requireOldestConnect(folder);
-  unlockConnect(folder);
-  execSync("npm install --loglevel=error", { cwd: folder, stdio: "inherit", timeout: INSTALL_TIMEOUT_MS });
-  return folder;
+/** Installs it, and returns the environment in which tests and their child processes use it. */
+export function installOldestConnect(checkout) {
+  const packages = PACKAGES.map((name) => `${name}@${OLDEST}`);
+  const flags = ["--prefix", join(checkout, FOLDER), "--legacy-peer-deps", "--no-audit", "--loglevel=error"];
+  execFileSync("npm", ["install", ...flags, ...packages], { stdio: "inherit", timeout: 600_000 });
+  return { OLDEST_CONNECT: OLDEST, NODE_OPTIONS: `--import=${import.meta.url}` };
 }
 
-/** Names the versions that the tests in this folder use. */
-export function versionsIn(folder) {
-  const manifest = join(folder, "node_modules/@connectrpc/connect-node/package.json");
-  return `Node.js ${process.versions.node}, Connect ${JSON.parse(readFileSync(manifest, "utf8")).version}`;
-}
-
-function requireOldestConnect(folder) {
-  editJson(join(folder, "package.json"), (manifest) => {
-    const { dependencies, peerDependencies, devDependencies } = manifest;
-    const version = peerDependencies["@connectrpc/connect"].replace("^", "");
-    for (const name of CONNECT_PACKAGES) {
-      for (const list of [dependencies, peerDependencies, devDependencies])
-        if (name in list) list[name] = version;
-    }
-    manifest.overrides = Object.fromEntries(CONNECT_PACKAGES.map((name) => [name, version]));
+if (process.env.OLDEST_CONNECT !== undefined) {
+  registerHooks({
+    resolve(specifier, context, next) {
+      const resolved = next(specifier, context);
+      return { ...resolved, url: resolved.url.replace(NEWEST, `/${FOLDER}/$1`) };
+    },
   });
-}
-
-/** The locked packages require each other's exact versions, so npm cannot update one after the other. */
-function unlockConnect(folder) {
-  editJson(join(folder, "package-lock.json"), ({ packages }) => {
-    for (const name of CONNECT_PACKAGES) delete packages[`node_modules/${name}`];
-  });
-}
-
-function editJson(path, edit) {
-  const value = JSON.parse(readFileSync(path, "utf8"));
-  edit(value);
-  writeFileSync(path, `${JSON.stringify(value, null, 2)}\n`);
 }

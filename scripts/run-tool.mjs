@@ -14,18 +14,18 @@ const BACKGROUND_NICENESS = 5;
 
 /** Like `runProgram`, for a tool's path in node_modules. */
 export function runTool(script, args, options = {}) {
-  return runProgram(join(options.checkout ?? CHECKOUT, "node_modules", script), args, options);
+  return runProgram(join(CHECKOUT, "node_modules", script), args, options);
 }
 
 /** Returns whether the program for Node.js has succeeded. With `backgroundLog`, it writes to that file, and has a lower priority. */
-export async function runProgram(file, args, { checkout = CHECKOUT, cwd = checkout, backgroundLog } = {}) {
-  const modules = join(checkout, "node_modules");
+export async function runProgram(file, args, { cwd = CHECKOUT, env, backgroundLog } = {}) {
+  const PATH = `${join(CHECKOUT, "node_modules", ".bin")}${delimiter}${process.env.PATH}`;
   const output = backgroundLog === undefined ? "inherit" : openSync(backgroundLog, "w");
   const child = spawn(process.execPath, [file, ...args], {
     cwd,
     stdio: ["ignore", output, output],
     // The compiler is written in Go, and is faster if it collects garbage less often.
-    env: { GOGC: "200", ...process.env, PATH: `${join(modules, ".bin")}${delimiter}${process.env.PATH}` },
+    env: { GOGC: "200", ...process.env, ...env, PATH },
   });
   if (backgroundLog !== undefined) {
     closeSync(output);

@@ -1,4 +1,4 @@
-// A Vitest reporter that saves the totals of a run and a few lines for each failure, for the summary of `npm run check`. Vitest's own
+// A Vitest reporter that saves the totals of a run, the time of each file and a few lines for each failure, for `npm run check`. Vitest's own
 // JSON report omits unhandled errors, and counts a test whose worker has died as skipped. This one also fails the run if a collected
 // file or test has no result, and prints each test that has needed a retry.
 
@@ -45,10 +45,9 @@ export default class TestReport {
     if (unfinished.length > 0) process.exitCode = 1;
     if (this.#path === undefined) return;
     const failures = [...files.flatMap(failuresOf), ...unfinished, ...unhandled];
-    writeFileSync(
-      this.#path,
-      JSON.stringify({ passed: count("passed"), skipped: count("skipped"), failures }),
-    );
+    const times = files.map((file) => [file.relativeModuleId, Math.round(file.diagnostic().duration / 1000)]);
+    const report = { passed: count("passed"), skipped: count("skipped"), failures, times };
+    writeFileSync(this.#path, JSON.stringify(report));
   }
 }
 
