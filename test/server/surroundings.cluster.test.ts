@@ -123,7 +123,7 @@ describe("under the rules of Windows", () => {
     const store = await KvStateMachine.open({ dir });
     onTestFinished(() => store.close());
     await copyState(store, store);
-    expect(readdirSync(dir)).toEqual(["state.mdb", "state.mdb-lock"]);
+    expect(readdirSync(dir)).toEqual(["state.mdb", "state.mdb-writer-lock"]);
   });
 });
 

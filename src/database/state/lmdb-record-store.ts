@@ -8,6 +8,7 @@ import type { LogIndex } from "../../raft/core/types.js";
 import type { StateOwner } from "../../raft/runtime/ports/machine-hooks.js";
 import { canReplaceOpenFiles, copyAndSwap, removeCopies } from "../../raft/storage/lmdb/copy-and-swap.js";
 import { verifyLmdbFile } from "../../raft/storage/lmdb/lmdb-verify.js";
+import { companionsOf } from "../../raft/storage/lmdb/private-lock.js";
 import { freeSpaceIn } from "../../raft/storage/space-guard.js";
 import { CHECKSUM_BYTES, rowChecksum, verifiedLength } from "../../raft/storage/state/row-checksum.js";
 import { type Pin, StateEnvironment } from "../../raft/storage/state/state-environment.js";
@@ -214,7 +215,7 @@ export class LmdbRecordStore implements RecordStore {
   async close(): Promise<void> {
     await this.#lmdb.close();
     if (this.#standIn === undefined) return;
-    for (const ending of ["", "-lock"]) await rm(this.#standIn + ending, { force: true });
+    for (const path of [this.#standIn, ...companionsOf(this.#standIn)]) await rm(path, { force: true });
   }
 }
 

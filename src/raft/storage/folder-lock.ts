@@ -5,9 +5,10 @@
 import { randomBytes } from "node:crypto";
 import { closeSync, openSync, symlinkSync, unlinkSync } from "node:fs";
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
-import { createConnection, createServer, type Server } from "node:net";
+import { createConnection, createServer, type Server, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { basename, dirname, join, resolve } from "node:path";
+import { hasCode } from "../../util/thrown.js";
 import { OWN_FOLDER_REMEDY, StorageFault } from "./storage-fault.js";
 
 const PREFIX = "lock-";
@@ -18,6 +19,7 @@ const CLAIM_NAME = /^lock-\d+-[0-9a-f]{12}(\.pid)?$/;
 /** Longer paths do not fit into a socket address. The smallest limit on any system is 103 bytes. */
 const MAX_SOCKET_PATH_BYTES = 100;
 const CONNECT_TIMEOUT_MS = 5_000;
+const REFUSALS = ["ECONNREFUSED", "ENOENT", "ENOTSOCK"];
 
 /** How a claim is held. Without sockets and named pipes, a file relies on process ids, which other containers cannot see. */
 export type LockKind = "socket" | "file";
@@ -25,6 +27,7 @@ export type LockKind = "socket" | "file";
 export class FolderLock {
   readonly #file: string;
   readonly #server: Server | undefined;
+  readonly #connections = new Set<Socket>();
   #released: Promise<void> | undefined;
 
   private constructor(file: string, server: Server | undefined) {
@@ -71,6 +74,15 @@ export class FolderLock {
     return new FolderLock(claim, pipe);
   }
 
+  /** Hands the connections of `connectToHolder` to `accept`. Until then, they are closed at once. */
+  serve(accept: (connection: Socket) => void): void {
+    this.#server?.removeAllListeners("connection").on("connection", (connection) => {
+      this.#connections.add(connection);
+      connection.on("error", () => {}).on("close", () => this.#connections.delete(connection));
+      accept(connection.unref());
+    });
+  }
+
   release(): Promise<void> {
     this.#released ??= this.#release();
     return this.#released;
@@ -78,6 +90,7 @@ export class FolderLock {
 
   async #release(): Promise<void> {
     const server = this.#server;
+    for (const connection of this.#connections) connection.destroy();
     if (server !== undefined) await new Promise<void>((settle) => server.close(() => settle()));
     await rm(this.#file, { force: true });
   }
@@ -94,6 +107,14 @@ export async function findHolder(dir: string): Promise<{ claim: string; pid: num
     }
   }
   return undefined;
+}
+
+/** Connects to the process that has made a claim. Returns undefined if it cannot be reached. The caller must close the socket. */
+export async function connectToHolder(claim: string): Promise<Socket | undefined> {
+  const isFile = claim.endsWith(FILE_ENDING);
+  if (isFile && process.platform !== "win32") return undefined;
+  const outcome = await connect(isFile ? pipeOf(claim) : claim);
+  return typeof outcome === "string" ? undefined : outcome;
 }
 
 function defaultKind(): LockKind {
@@ -130,22 +151,28 @@ async function isAlive(file: string): Promise<boolean> {
 }
 
 async function isListening(file: string): Promise<boolean> {
+  const outcome = await connect(file);
+  if (typeof outcome !== "string") outcome.destroy();
+  // A suspended process still has its socket, so anything but a clear refusal counts as alive.
+  return outcome !== "refused";
+}
+
+type ConnectOutcome = Socket | "refused" | "unknown";
+
+async function connect(file: string): Promise<ConnectOutcome> {
   const outcome = await withShortPath(file, (path) => {
-    return new Promise<boolean>((settle) => {
+    return new Promise<ConnectOutcome>((settle) => {
       const socket = createConnection({ path });
-      // A suspended process still has its socket, so anything but a clear refusal counts as alive.
-      socket.setTimeout(CONNECT_TIMEOUT_MS, () => done(true));
-      const done = (alive: boolean): void => {
+      const fail = (outcome: ConnectOutcome): void => {
         socket.destroy();
-        settle(alive);
+        settle(outcome);
       };
-      socket.once("connect", () => done(true));
-      socket.once("error", (error: NodeJS.ErrnoException) => {
-        done(error.code !== "ECONNREFUSED" && error.code !== "ENOENT" && error.code !== "ENOTSOCK");
-      });
+      socket.setTimeout(CONNECT_TIMEOUT_MS, () => fail("unknown"));
+      socket.once("connect", () => settle(socket.setTimeout(0)));
+      socket.on("error", (error) => fail(hasCode(error, ...REFUSALS) ? "refused" : "unknown"));
     });
   });
-  return outcome ?? true;
+  return outcome ?? "unknown";
 }
 
 /** Calls `use` with a path that fits into a socket address. Returns undefined if there is no such path. */

@@ -323,15 +323,12 @@ describe.each(["EACCES", "EPERM", "EROFS"])("a read-only folder (%s)", (code) =>
     expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem state: /)]);
   });
 
-  test("skips the log while a node may overwrite its pages", async () => {
+  test("checks the log while a node runs", async () => {
     const data = await restoredNode();
     const lock = await acquire(data);
     onTestFinished(() => lock.release());
     makeReadOnly();
-    replace(fileSystem, "access", async (_: string, mode: number) => {
-      if (mode === constants.W_OK) throw systemError(code);
-    });
-    expect(await allFindingsOf(data)).toContainEqual(expect.stringMatching(/^ok log: not read/));
+    expect(await allFindingsOf(data)).toContainEqual(expect.stringMatching(/^ok checksums: log: /));
     expect(await complaintsAbout(data)).toEqual([]);
   });
 

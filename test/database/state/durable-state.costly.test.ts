@@ -557,7 +557,7 @@ test.each([
     await expect(copyState(stateMachine, inMemory.stateMachine)).rejects.toThrow(asMemory);
     expect({ names: await queries.names(""), files: readdirSync(dir) }).toEqual({
       names: ["kept"],
-      files: ["machine.mdb", "machine.mdb-lock", "program.json"],
+      files: ["machine.mdb", "machine.mdb-writer-lock", "program.json"],
     });
   },
 );

@@ -1,10 +1,11 @@
 // Builds an LMDB file under another name, and then puts it in place. Restores do this, and so do compactions, since LMDB never
 // shrinks a file. After a crash at any point, one of the two complete files has the name.
 
-import { link, open, readdir, rename, rm } from "node:fs/promises";
+import { open, readdir, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { StorageFault } from "../storage-fault.js";
 import { isMissing, syncFolder } from "../storage-files.js";
+import { companionsOf, privateLockOf } from "./private-lock.js";
 
 export interface CopyAndSwap<Copy extends { close(): Promise<void> }> {
   /** It need not exist. */
@@ -58,8 +59,7 @@ export async function copyAndSwap<Copy extends { close(): Promise<void> }>(
     return { copy, isReplaced };
   } finally {
     // The next start deletes what cannot be deleted now.
-    for (const ending of ["", "-lock", "-lock-before"])
-      await rm(path + ending, { force: true }).catch(() => {});
+    for (const each of [path, ...companionsOf(path)]) await rm(each, { force: true }).catch(() => {});
     await old?.close().catch(() => {});
   }
 }
@@ -72,16 +72,9 @@ export async function removeCopies(dir: string, prefix: string): Promise<void> {
 }
 
 async function takeName(copy: string, file: string): Promise<void> {
-  const readers = `${file}-lock`;
-  const readersBefore = `${copy}-lock-before`;
-  // Keep a hard link for rollback. File systems without hard links do without it.
-  await link(readers, readersBefore).catch(() => {});
-  // Rename the reader table first: processes that open the file from now on must register with the one that will be written.
-  await rename(`${copy}-lock`, readers);
-  await rename(copy, file).catch(async (error: unknown) => {
-    await rename(readersBefore, readers).catch(() => {});
-    throw error;
-  });
+  // The old file may stay open, so whoever opens the new one by its name must not get the old one's lock file.
+  await rename(privateLockOf(copy), privateLockOf(file));
+  await rename(copy, file);
   await syncFolder(dirname(file)).catch((cause: unknown) => {
     // It is unknown which file would have the name after a crash.
     throw new StorageFault("writeFailed", {

@@ -53,22 +53,27 @@ export class LmdbFile {
   readonly meta: MetaPage;
   readonly #descriptor: number;
 
-  private constructor(
+  protected constructor(
     readonly file: string,
     descriptor: number,
   ) {
     this.#descriptor = descriptor;
-    this.fileBytes = fstatSync(descriptor).size;
     const first = this.#readMeta(0, 0);
     const second = this.#readMeta(1, first.pageBytes);
     this.meta = this.#newest(first, second);
+    // Measured last, because a running node extends the file before it writes a meta page.
+    this.fileBytes = fstatSync(descriptor).size;
   }
 
   /** @throws StorageFault `notLmdb`, `version`, `truncated` or `corrupt` */
   static open(file: string): LmdbFile {
+    return LmdbFile.withDescriptor(file, (descriptor) => new LmdbFile(file, descriptor));
+  }
+
+  protected static withDescriptor<Opened>(file: string, create: (descriptor: number) => Opened): Opened {
     const descriptor = openSync(file, "r");
     try {
-      return new LmdbFile(file, descriptor);
+      return create(descriptor);
     } catch (error) {
       closeSync(descriptor);
       throw error;
@@ -118,7 +123,7 @@ export class LmdbFile {
   truncated(problem: string): StorageFault {
     return new StorageFault("truncated", {
       file: this.file,
-      problem: `the file is too short (${this.fileBytes} bytes): ${problem}`,
+      problem: `the file is too short (${fstatSync(this.#descriptor).size} bytes): ${problem}`,
       remedy: REBUILD_REMEDY,
     });
   }

@@ -7,6 +7,7 @@ import { type FileUsage, fileUsage } from "../lmdb/file-usage.js";
 import { corrupt, LmdbFile, type TreeInfo } from "../lmdb/lmdb-file.js";
 import { childPage, nodeBytes, nodeCount, nodeOffset, PAGE_HEADER_BYTES } from "../lmdb/lmdb-page.js";
 import { findDatabase, readTree } from "../lmdb/lmdb-tree.js";
+import { withPrivateLock } from "../lmdb/private-lock.js";
 import { WrittenFile } from "../lmdb/written-file.js";
 import { quotedKey } from "../storage-fault.js";
 import { type BatchWriter, commitBatch } from "./commit-batch.js";
@@ -51,7 +52,9 @@ export class StateEnvironment {
   constructor(path: string, options: EnvironmentOptions) {
     // `keyEncoding` would take precedence over the key encoder.
     const { keyEncoding: _, ...common } = environmentOptions(path);
-    this.root = open({ ...common, ...TABLE_OPTIONS, ...options, pageSize: PAGE_BYTES });
+    this.root = withPrivateLock(path, (link) =>
+      open({ ...common, ...TABLE_OPTIONS, ...options, pageSize: PAGE_BYTES, path: link }),
+    );
     this.#file = LmdbFile.open(path);
     this.#written = new WrittenFile(this.root, path);
   }

@@ -49,6 +49,7 @@ const ITEMS_PER_TURN = 4_096;
 /**
  * Reads and verifies the whole log. Damage is reported and never thrown.
  * @param progress called periodically with the number of items read
+ * @throws LogChanged in place of problems that a running node's writes may have caused
  */
 export async function verifyLog(
   inspector: LogInspector,
@@ -68,7 +69,9 @@ export async function verifyLog(
       await nextTurn();
     }
   }
-  return scan.finish(pages);
+  const report = scan.finish(pages);
+  if (report.problemCount > 0) await inspector.file.requireStable();
+  return report;
 }
 
 type EntryItem = Extract<LogItem, { kind: "entry" }>;

@@ -11,8 +11,6 @@ export async function open(): Promise<{ close(): Promise<void> }> {
   return { close: async () => {} };
 }
 
-export async function link(): Promise<void> {}
-
 export async function requireSpaceFor(file: string): Promise<void> {
   await diskOf(file).write(`space for ${file}`, () => {});
 }

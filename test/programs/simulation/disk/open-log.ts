@@ -16,7 +16,7 @@ import { LogEnvironment } from "./environment.js";
 interface OpenedLog {
   readonly identity: LogIdentity;
   readonly environment: LogEnvironment;
-  readonly lock: { release(): Promise<void> };
+  readonly lock: { serve(): void; release(): Promise<void> };
   readonly loaded: LoadedFile;
 }
 
@@ -34,5 +34,5 @@ export async function openLogFolder({ dir, clusterId, nodeId }: LogFolder): Prom
   }
   const loaded = await loadLogFile(file, identity);
   const environment = new LogEnvironment(file, disk, disk.log ?? blankLog());
-  return { identity, environment, lock: { release: async () => {} }, loaded };
+  return { identity, environment, lock: { serve: () => {}, release: async () => {} }, loaded };
 }

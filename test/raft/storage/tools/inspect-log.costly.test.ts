@@ -2,7 +2,7 @@
 // read. Uses real LMDB files, damaged on purpose.
 
 import { spawn } from "node:child_process";
-import { linkSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -18,7 +18,8 @@ import { loadLogFile } from "../../../../src/raft/storage/log/loading/load-log.j
 import { entryKey, RECORD_KEYS } from "../../../../src/raft/storage/log/records/keys.js";
 import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/run-codec.js";
 import { StorageFault } from "../../../../src/raft/storage/storage-fault.js";
-import { findLogFile, LogInspector } from "../../../../src/raft/storage/tools/inspect-log.js";
+import { findLogFile, inspectLog, LogInspector } from "../../../../src/raft/storage/tools/inspect-log.js";
+import { NodePin } from "../../../../src/raft/storage/tools/live-file.js";
 import type { LogItem } from "../../../../src/raft/storage/tools/log-items.js";
 import {
   type LogReport,
@@ -165,54 +166,31 @@ describe("a log that a node has open", () => {
     });
   });
 
-  test.each([1, 2])(
-    "is read consistently when its file is replaced just before open number %d",
-    async (nthOpen) => {
+  test.each(["before", "after"])(
+    "is read consistently if its file is replaced just %s the pin",
+    async (when) => {
       const dir = temporaryFolder();
       const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
       await log.append(writeOf(entriesOf(2, 500, 1, 300), 500));
-      const files = ["raft.mdb", "raft.mdb-lock"].map((name) => join(dir, name));
-      for (const file of files) linkSync(file, `${file}-before`);
-      expect(await log.compactFile()).toBe(true);
-      for (const file of files) linkSync(file, `${file}-after`);
-      const show = (when: "before" | "after"): void => {
-        for (const file of files) renameSync(`${file}-${when}`, file);
-      };
-      show("before");
-      const { open } = LmdbFile;
-      let opens = 0;
-      vi.spyOn(LmdbFile, "open").mockImplementation((file) => {
-        opens += 1;
-        if (opens === nthOpen) show("after");
-        return open(file);
+      const { request } = NodePin;
+      const spy = vi.spyOn(NodePin, "request").mockImplementationOnce(async (claim) => {
+        if (when === "before") await log.compactFile();
+        const pin = await request(claim);
+        if (when === "after") await log.compactFile();
+        return pin;
       });
-      onTestFinished(() => void vi.restoreAllMocks());
-      const inspector = await inspect(dir);
-      expect(opens).toBeGreaterThanOrEqual(nthOpen);
-      for (let first = 501; first < 2_500; first += 100) {
-        await log.append(writeOf(entriesOf(first, first + 99, 1, 300), first + 99));
-        await log.compact(BigInt(first + 50));
-      }
-      const { problems, entries } = await verifyLog(inspector);
-      expect({ problems, entries }).toEqual({ problems: [], entries: 499 });
+      onTestFinished(() => spy.mockRestore());
+      const report = await inspectLog(dir, {}, async (inspector) => {
+        for (let round = 0; round < 20 && spy.mock.calls.length === 1; round += 1) {
+          const first = Number(log.storage.lastIndex()) + 1;
+          await log.append(writeOf(entriesOf(first, first + 99, 1, 300), first + 99));
+          await log.compact(BigInt(first + 50));
+        }
+        return verifyLog(inspector);
+      });
+      expect(report.problems).toEqual([]);
     },
   );
-
-  test("is read as of when the reader's pages are pinned, not the first open", async () => {
-    const dir = temporaryFolder();
-    const log = await openLog(dir, { bootstrap: MEMBERS });
-    const early = LmdbFile.open(join(dir, "raft.mdb"));
-    await log.append(writeOf(entriesOf(2, 5, 1)));
-    const opens = vi.spyOn(LmdbFile, "open").mockReturnValueOnce(early);
-    const later = vi.spyOn(early, "readAgain");
-    for (let nthOpen = 0; nthOpen < 10; nthOpen += 1) {
-      later.mockImplementationOnce(() => {
-        throw new Error("the meta pages are inconsistent");
-      });
-    }
-    onTestFinished(() => opens.mockRestore());
-    expect(shown((await inspect(dir)).items())).toEqual(numbered(2, 5, 1));
-  });
 
   test("reports no holder when the caller has the lock", async () => {
     const dir = temporaryFolder();
@@ -222,24 +200,15 @@ describe("a log that a node has open", () => {
     expect(inspector.holderPid).toBeUndefined();
   });
 
-  test("is reread if its meta pages are inconsistent, unlike a stopped node's log", async () => {
+  test("is reread if the node writes its meta pages during the read", async () => {
     const dir = temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
-    const { open } = LmdbFile;
-    onTestFinished(() => void vi.restoreAllMocks());
-    const inspectWithFailure = async (failing: number): Promise<void> => {
-      let opens = 0;
-      vi.spyOn(LmdbFile, "open").mockImplementation((file) => {
-        opens += 1;
-        if (opens === failing) throw new Error("the meta pages are inconsistent");
-        return open(file);
-      });
-      await (await LogInspector.open(dir)).close();
-      expect(opens).toBeGreaterThan(failing);
-    };
-    for (const failing of [1, 2]) await inspectWithFailure(failing);
-    await log.close();
-    await expect(inspectWithFailure(1)).rejects.toThrow("are inconsistent");
+    await log.append(writeOf(entriesOf(2, 5, 1)));
+    const spy = vi.spyOn(LmdbFile.prototype, "readAgain").mockImplementationOnce(() => {
+      throw new Error("the meta pages are inconsistent");
+    });
+    onTestFinished(() => spy.mockRestore());
+    expect(shown((await inspect(dir)).items())).toEqual(numbered(2, 5, 1));
   });
 });
 

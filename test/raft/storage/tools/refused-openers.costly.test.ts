@@ -29,8 +29,8 @@ function filesIn(dir: string): Record<string, string> {
   const files = names.toSorted().map((name) => {
     const path = join(dir, name);
     const stats = statSync(path);
-    // lmdb may update its reader table at any time. During a rewrite, that file has a second name.
-    const hasContents = stats.isFile() && !name.includes(".mdb-lock");
+    // lmdb may update its reader table at any time.
+    const hasContents = stats.isFile() && !name.endsWith("-lock");
     return [name, `inode ${stats.ino}, checksum ${hasContents ? crc32(readFileSync(path)) : "none"}`];
   });
   return Object.fromEntries(files);

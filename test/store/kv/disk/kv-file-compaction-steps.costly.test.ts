@@ -14,7 +14,7 @@ import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { recordRows } from "../support.js";
 
 const MIB = 1024 * 1024;
-const FILES = ["state.mdb", "state.mdb-lock"];
+const FILES = ["state.mdb", "state.mdb-writer-lock"];
 
 const keysOf = (count: number) => Array.from({ length: count }, (_, at) => `k${at}`);
 

@@ -261,7 +261,7 @@ test("opening a store removes the leftovers of an interrupted compaction", async
   for (const name of ["compacted-7.mdb", "compacted-7.mdb-lock"])
     writeFileSync(join(dir, name), "partial file");
   await openMachine(dir);
-  expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
+  expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-writer-lock"]);
 });
 
 test.skipIf(process.platform === "win32")(
@@ -319,7 +319,7 @@ test.each(Object.entries(FAILURES))(
     const [first, second] = stores;
     expect(first?.machine.fileBytes).toBe(before[0]);
     expect(second?.machine.fileBytes).toBeLessThan(before[1] ?? 0);
-    expect(readdirSync(first?.dir ?? "").sort()).toEqual(["state.mdb", "state.mdb-lock"]);
+    expect(readdirSync(first?.dir ?? "").sort()).toEqual(["state.mdb", "state.mdb-writer-lock"]);
     await first?.apply(encodeSet("a", Buffer.from("1")));
     await first?.machine.compactFile();
     expect(first?.machine.fileBytes).toBeLessThan(before[0] ?? 0);

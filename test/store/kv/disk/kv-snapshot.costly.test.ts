@@ -166,7 +166,7 @@ test("restoring or closing during compaction keeps the state and leaves no files
   expect((await snapshotBytes(machine)).equals(body)).toBe(true);
   const second = machine.compactFile();
   await Promise.all([second, machine.close()]);
-  expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
+  expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-writer-lock"]);
   const { machine: again } = await openMachine({ dir });
   expect((await snapshotBytes(again)).equals(body)).toBe(true);
 });
@@ -412,7 +412,7 @@ describe("failed restores", () => {
     writeFileSync(join(dir, "incoming.mdb-lock"), "");
     const { machine: again } = await openMachine({ dir });
     expect(again.recordCount).toBe(5n);
-    expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
+    expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-writer-lock"]);
   });
 });
 

@@ -122,7 +122,7 @@ test.each([1, 2, 3])("a compaction cancelled at slice %i leaves no files behind"
   expect(await log.compactFile()).toBe(false);
   await closed;
   expect(copied).toBe(slices);
-  expect(readdirSync(dir).toSorted()).toEqual(["raft.mdb", "raft.mdb-lock", "snapshots"]);
+  expect(readdirSync(dir).toSorted()).toEqual(["raft.mdb", "raft.mdb-writer-lock", "snapshots"]);
   expect(contents(await openLog(dir))).toEqual(numbered(2, 600, 1));
 });
 
