@@ -1,5 +1,6 @@
 // Where nodes keep their local token, and how nodes and commands with different tokens, or with none, work together.
 
+import { randomUUID } from "node:crypto";
 import {
   chmodSync,
   chownSync,
@@ -211,6 +212,36 @@ test.for<[string, AccessOptions, string[]]>([
     await replica.write("secret", { deadlineMs: 60_000 });
   expect(await codesOfGuest(ofNode.address)).toEqual(codes);
   expect(await codesOfGuest(ofHost.address)).toEqual(codes);
+});
+
+test.for([
+  {
+    nodes: "with routes",
+    routes: () => (router: ConnectRouter) => void router.service(PlacementService, {}),
+  },
+  { nodes: "without a limit", routes: undefined },
+])("the steps that add tokens to nodes $nodes stop no write, and open nothing", async ({ routes }) => {
+  useHome();
+  const [tokensFile, peerTokenFile] = [join(temporaryFolder(), "tokens"), join(temporaryFolder(), "peer")];
+  const peer = createToken("nodes", ["peer"]);
+  writeFileSync(tokensFile, tokenLines(peer).join("\n"));
+  writeFileSync(peerTokenFile, peer.token, { mode: 0o600 });
+  const members = await addressesFor(3);
+  const places = members.map((at) => ({ at, dataDir: temporaryFolder() }));
+  const start = ({ at, dataDir }: (typeof places)[number], access: AccessOptions) =>
+    startWords(at, { ...quickOptions(members), dataDir, routes, access });
+  const nodes = await Promise.all(places.map((place) => start(place, {})));
+  await nodes[0]?.write("first");
+  for (const access of [{ peerTokenFile }, { peerTokenFile, tokensFile }]) {
+    for (const [at, place] of places.entries()) {
+      await nodes[at]?.close();
+      nodes[at] = await start(place, access);
+      await nodes[at].write("next", { idempotencyKey: randomUUID() });
+      const [, backup] = await codesOfGuest(place.at.address);
+      if ("tokensFile" in access) expect(backup).toBe("Unauthenticated");
+      else if (routes !== undefined) expect(backup).toBe("PermissionDenied");
+    }
+  }
 });
 
 test("a node in the program's own server keeps its state from the callers of that server", async () => {
