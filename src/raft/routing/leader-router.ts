@@ -190,6 +190,9 @@ export class LeaderRouter {
   #confirm(request: RoutedRequest, freshness: Freshness): Promise<LogIndex> | undefined {
     const node = this.#node;
     const acceptsAnyState = freshness === Number.POSITIVE_INFINITY;
+    // A node that joins by itself has a state soon, so the read waits as any other call does.
+    const joining = acceptsAnyState && node.isMember === false ? node.internals?.waitingFor : undefined;
+    if (joining !== undefined) throw new RaftNodeError("noLeader", joining);
     if (acceptsAnyState || node.isQuarantined === true) {
       // Waiting does not help, so the caller should try another node at once.
       request.mayRetry = false;

@@ -121,8 +121,10 @@ test("a node is not ready, and names the silent one, until every listed node has
   });
 
   const early = second.replica.commands.add("a", PATIENT);
+  const stale = second.replica.queries.all(undefined, { ...PATIENT, consistency: "serializable" });
   await late.start(pods);
   await early;
+  expect(["", "a"]).toContain(await stale);
   await untilVoters(pods, "a");
 });
 
