@@ -51,8 +51,21 @@ afterAll(() => {
   rmSync(releases, { recursive: true, force: true });
 });
 
-/** The example in `docs/installing.md`, which uses a node, a client and the command. */
-const MAIN_JOB = codeOf("docs/installing.md", "js").replace("7301", String(await freePorts(1)));
+/** It uses a node and a client. */
+const MAIN_JOB = `
+import { mkdtempSync, rmSync } from "node:fs";
+import { PlacementClient, startPlacementCenter } from "raft-node";
+
+const dataDir = mkdtempSync("try-");
+const address = "127.0.0.1:${await freePorts(1)}";
+const center = await startPlacementCenter({ clusterId: "try", dataDir, addresses: [address], advertise: address, listen: address });
+const client = new PlacementClient({ endpoints: address, clusterId: "try", deadlineMs: 30_000 });
+await client.set("greeting", "hello");
+console.log((await client.get("greeting"))?.text);
+await client.close();
+await center.close();
+rmSync(dataDir, { recursive: true });
+`;
 
 test("the package has the pages that its docs link to, and no build files", () => {
   const missing = packed.flatMap((path) =>
@@ -104,9 +117,11 @@ test("every entry point loads, and has types for ES modules and CommonJS", () =>
   );
 });
 
-test("the library and the command work when installed from a release archive", () => {
+test("the library and the command work when installed from a release archive", async () => {
   project.write("main-job.js", MAIN_JOB);
   expect(project.node("main-job.js")).toBe("hello\n");
+  project.write("try.mjs", codeOf("docs/installing.md", "js").replace("7301", String(await freePorts(1))));
+  expect([project.node("try.mjs"), project.node("try.mjs")]).toEqual(["1\n", "2\n"]);
   expect(project.command("get", "--help")).toContain("raft-node get");
 });
 
