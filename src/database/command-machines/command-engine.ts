@@ -186,7 +186,7 @@ export class CommandEngine implements Engine, EngineStatus {
     if (namesParser && (entry.parsedBy ?? 1) !== migratedTo)
       return Buffer.from(ledger.recall(entry, index) ?? Outcome.outdated + migratedTo);
     let isChange = false;
-    const checksumBefore = backend.effectChecksum;
+    const { effectChecksum, entryChecksum = 0 } = backend;
     const text = ledger.once(entry, index, () => {
       if (command === undefined)
         return `${Outcome.invalid}version ${ledger.version} of the machine has no command ${entry.name}`;
@@ -195,7 +195,9 @@ export class CommandEngine implements Engine, EngineStatus {
       isChange = first[0] === Outcome.applied;
       return first;
     });
-    this.effects.applied(logged, isChange ? (backend.effectChecksum - checksumBefore) | 0 : 0);
+    const ofValues = isChange ? (backend.effectChecksum - effectChecksum) | 0 : 0;
+    const ofEntries = isChange ? ((backend.entryChecksum ?? 0) - entryChecksum) | 0 : 0;
+    this.effects.applied(logged, ofValues, ofEntries);
     const outcome = Buffer.from(text);
     if (isChange) backend.history.append({ index, now: ledger.nowMs, data, outcome });
     return outcome;

@@ -12,10 +12,17 @@ import { hash32 } from "../../util/hash32.js";
 const MAX_SAVES = 16;
 const NOTE = /^(\d+)\.(\d+)((?: \d+:-?\d+)+)$/;
 
-interface Save {
-  readonly index: LogIndex;
+/** The sums of the two checksums of `NetChanges`. */
+interface Sums {
   readonly sum: number;
+  readonly ofEntries: number;
 }
+
+interface Save extends Sums {
+  readonly index: LogIndex;
+}
+
+const NO_SUMS: Sums = { sum: 0, ofEntries: 0 };
 
 /** What an earlier process has noted. The sum of a save covers the commands after it, up to the last one. */
 interface Note {
@@ -25,19 +32,19 @@ interface Note {
 }
 
 export class ReplayCheck implements CommandEffects {
-  #sum = 0;
+  #sums = NO_SUMS;
   #last: Note["last"] = { index: 0n, term: 0n };
-  /** Each has the value that `#sum` had then. */
+  /** Each has the values that `#sums` had then. */
   #saves: Save[];
   /** The index at which this process has got its state. */
   #baseIndex: LogIndex;
   /** Undefined once it is checked, or can no longer be. */
   #note: Note | undefined;
-  #replayedSum = 0;
+  #replayed = NO_SUMS;
 
   constructor(appliedIndex: LogIndex) {
     this.#baseIndex = appliedIndex;
-    this.#saves = [{ index: appliedIndex, sum: 0 }];
+    this.#saves = [{ index: appliedIndex, ...NO_SUMS }];
   }
 
   /** Whether the state may hold changes that the check is going to refuse. */
@@ -50,57 +57,78 @@ export class ReplayCheck implements CommandEffects {
     return note?.saves.find(({ index }) => index >= this.#baseIndex && index < note.last.index);
   }
 
+  /** A sum of entries follows as a second pair for its index, unless it is 0. Version 0.15.0 reads only the first. */
   describe(): string {
-    const sums = this.#saves.map(({ index, sum }) => ` ${index}:${(this.#sum - sum) | 0}`);
+    const sums = this.#saves.map(({ index, sum, ofEntries }) => {
+      const second = (this.#sums.ofEntries - ofEntries) | 0;
+      return ` ${index}:${(this.#sums.sum - sum) | 0}${second === 0 ? "" : ` ${index}:${second}`}`;
+    });
     return `${this.#last.index}.${this.#last.term}${sums.join("")}`;
   }
 
   expect(text: string, file: string): void {
     const [, index, term, sums] = NOTE.exec(text) ?? [];
     if (index === undefined || term === undefined || sums === undefined) return;
-    const saves = sums
+    const pairs = sums
       .trim()
       .split(" ")
-      .map((pair): Save => {
-        const [savedIndex = "", sum] = pair.split(":");
-        return { index: BigInt(savedIndex), sum: Number(sum) };
-      });
+      .map((pair) => pair.split(":"));
+    const saves = [...Map.groupBy(pairs, ([savedIndex = ""]) => savedIndex)].map(
+      ([savedIndex, [first, second]]): Save => ({
+        index: BigInt(savedIndex),
+        sum: Number(first?.[1]),
+        ofEntries: Number(second?.[1] ?? 0),
+      }),
+    );
     this.#note = { last: { index: BigInt(index), term: BigInt(term) }, saves, file };
   }
 
   willSave(index: LogIndex): void {
     if (this.#saves.at(-1)?.index === index) return;
-    this.#saves = [...this.#saves.slice(1 - MAX_SAVES), { index, sum: this.#sum }];
+    this.#saves = [...this.#saves.slice(1 - MAX_SAVES), { index, ...this.#sums }];
   }
 
   restored(index: LogIndex): void {
     // A snapshot that replaces applied commands comes from another node.
     if (this.#last.index > 0n) this.#note = undefined;
     this.#baseIndex = index;
-    this.#saves = [{ index, sum: this.#sum }];
+    this.#saves = [{ index, ...this.#sums }];
   }
 
   /**
    * @param checksum of the changes that the command has made
+   * @param entryChecksum see `NetChanges.entryChecksum`
    * @throws WrongRelease if this completes a replay that differs
    */
-  applied({ index, term }: Command, checksum: number): void {
-    // Changes of different commands must not make up for each other.
-    const effect = checksum === 0 ? 0 : hash32(String(index), checksum);
-    this.#sum = (this.#sum + effect) | 0;
+  applied({ index, term }: Command, checksum: number, entryChecksum: number): void {
+    const effects = { sum: effectOf(index, checksum), ofEntries: effectOf(index, entryChecksum) };
+    this.#sums = plus(this.#sums, effects);
     this.#last = { index, term };
     const note = this.#note;
     if (note === undefined) return;
     const expected = this.#expected;
-    if (expected !== undefined && index > expected.index)
-      this.#replayedSum = (this.#replayedSum + effect) | 0;
+    if (expected !== undefined && index > expected.index) this.#replayed = plus(this.#replayed, effects);
     if (index < note.last.index) return;
     this.#note = undefined;
     const isSameLog = index === note.last.index && term === note.last.term;
-    if (!isSameLog || expected === undefined || expected.sum === this.#replayedSum) return;
+    if (!isSameLog || expected === undefined || isAsNoted(this.#replayed, expected)) return;
     throw new WrongRelease(
       `the handlers of this release make other changes for the entries ${expected.index + 1n} to ${index} than those that were acknowledged: ` +
         `start the earlier release once, and stop it cleanly. To accept the new changes instead, delete ${note.file}`,
     );
   }
+}
+
+/** Changes of different commands must not make up for each other. */
+function effectOf(index: LogIndex, checksum: number): number {
+  return checksum === 0 ? 0 : hash32(String(index), checksum);
+}
+
+function plus(one: Sums, other: Sums): Sums {
+  return { sum: (one.sum + other.sum) | 0, ofEntries: (one.ofEntries + other.ofEntries) | 0 };
+}
+
+/** A note of version 0.15.0 has no sum of entries. */
+function isAsNoted(replayed: Sums, noted: Sums): boolean {
+  return replayed.sum === noted.sum && (noted.ofEntries === 0 || replayed.ofEntries === noted.ofEntries);
 }

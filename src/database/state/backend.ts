@@ -69,6 +69,8 @@ export interface StateBackend<State> {
   readonly changeChecksum: number;
   /** A finer sum of what handlers have changed, for the check of a replay. Members compare `changeChecksum`, so that cannot change. */
   readonly effectChecksum: number;
+  /** Only a state in memory has it. See `NetChanges.entryChecksum`. */
+  readonly entryChecksum?: number;
   restore(
     appliedIndex: LogIndex,
     batches: AsyncIterable<readonly StateRecord[]>,

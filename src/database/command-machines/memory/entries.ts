@@ -118,27 +118,35 @@ export class Entries {
     return this.map((key) => key);
   }
 
-  /** Like the iterator of a Map, it sees the changes that are made meanwhile. */
-  *map<T>(convert: (key: unknown, value: unknown) => T): Generator<T> {
+  /**
+   * Like the iterator of a Map, it sees the changes that are made meanwhile.
+   * @param convert also gets the rank of the entry, which the deletions of this command do not change
+   */
+  *map<T>(convert: (key: unknown, value: unknown, rank: number) => T): Generator<T> {
     const { collection, scope } = this;
     const postponed = this.#postponed;
     // A second iterator is much faster than a lookup of each key.
     const values = postponed === undefined ? collection.values?.() : undefined;
-    for (const key of postponed === undefined ? collection.keys() : this.#fromHead(postponed)) {
+    const cursor = { rank: 0 };
+    for (const key of postponed === undefined ? collection.keys() : this.#fromHead(postponed, cursor)) {
       scope.work(1);
       const value = values === undefined ? collection.get(key) : values.next().value;
-      if (this.#postponed?.deleted.has(key) !== true) yield convert(key, value);
+      if (this.#postponed?.deleted.has(key) !== true) yield convert(key, value, cursor.rank);
+      cursor.rank += 1;
     }
     for (const [key, value] of this.#postponed?.appended ?? []) {
       scope.work(1);
-      yield convert(key, value);
+      yield convert(key, value, cursor.rank);
+      cursor.rank += 1;
     }
   }
 
-  *#fromHead(postponed: Postponed): Generator<unknown> {
+  /** @param cursor is set to the rank of each key, because deleted ones may be skipped */
+  *#fromHead(postponed: Postponed, cursor: { rank: number }): Generator<unknown> {
     const { listed, deleted } = postponed;
     postponed.unlisted ??= this.collection.keys();
     for (let at = postponed.head; ; at += 1) {
+      cursor.rank = at;
       if (at === listed.length) {
         const next = postponed.unlisted.next();
         if (next.done === true) return;

@@ -39,6 +39,8 @@ export class Journal implements Scope, Writer {
   checksum = 0;
   /** See `NetChanges`. It is set by the commit. */
   effectChecksum = 0;
+  /** See `NetChanges.entryChecksum`. It is set by the commit. */
+  entryChecksum = 0;
   wasTypeChecked = false;
   /** What the handler sees for each object of the state that it has reached or added. */
   readonly #exposed = new Map<object, object>();
@@ -69,14 +71,16 @@ export class Journal implements Scope, Writer {
     return false;
   }
 
-  expose(stored: unknown, parent?: Position, key?: unknown): unknown {
+  expose(stored: unknown, parent?: Position, key?: unknown, entry?: Position): unknown {
     if (!isObject(stored)) return stored;
     if (this.#hasEnded) return this.#exposeAfterEnd(stored);
     let exposed = this.#exposed.get(stored);
     if (exposed === undefined) {
       const kind = kindOf(stored);
       this.budget.allocate(sizeOf(stored, kind));
-      exposed = isLeaf(kind) ? this.#exposeLeaf(stored, kind) : proxyOf(stored, kind, this, parent, key);
+      exposed = isLeaf(kind)
+        ? this.#exposeLeaf(stored, kind)
+        : proxyOf(stored, kind, this, parent, key, entry);
       this.#exposed.set(stored, exposed);
     }
     return exposed;
@@ -121,6 +125,10 @@ export class Journal implements Scope, Writer {
     this.#netChanges.set(container, key, value);
   }
 
+  deleted(container: Position, key: Position): void {
+    this.#netChanges?.delete(container, key);
+  }
+
   beforeCommit(check: () => void): void {
     this.#checks.push(check);
   }
@@ -145,6 +153,7 @@ export class Journal implements Scope, Writer {
     // In format 1, an object that a handler has kept can change without a write.
     const ofWrites = hasFeature(this.format, "exactValues") ? this.#netChanges?.checksum() : this.checksum;
     this.effectChecksum = (this.effectChecksum + (ofWrites ?? 0)) | 0;
+    if (hasFeature(this.format, "exactValues")) this.entryChecksum = this.#netChanges?.entryChecksum() ?? 0;
     for (const change of this.#postponed) change();
     this.#isWritable = false;
   }

@@ -58,6 +58,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   appliedIndex: LogIndex = 0n;
   changeChecksum = 0;
   effectChecksum = 0;
+  entryChecksum = 0;
   readonly initial: InitialRecorder;
   #state: TrackedState<State>;
   /** False while the state began with this program's `initial`, rather than with the log or a snapshot. */
@@ -107,6 +108,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     this.#journal?.commit();
     this.changeChecksum = (this.changeChecksum + (this.#journal?.checksum ?? 0)) | 0;
     this.effectChecksum = (this.effectChecksum + (this.#journal?.effectChecksum ?? 0)) | 0;
+    this.entryChecksum = (this.entryChecksum + (this.#journal?.entryChecksum ?? 0)) | 0;
   }
 
   rollback(): void {

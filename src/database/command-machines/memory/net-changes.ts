@@ -11,26 +11,54 @@ const MAX_HASHED_CHARS = 16_384;
 /** Bounds the cost of a write deep in a linked list. */
 const MAX_PATH_LENGTH = 16;
 
+type HashOfPath = (position: Position, seed: number) => number;
+
 export class NetChanges {
   readonly #written = new Map<Position, Map<unknown, unknown>>();
+  readonly #deleted: (readonly [container: Position, key: Position])[] = [];
+  #hasEntries = false;
 
   set(container: Position, key: unknown, value: unknown): void {
     const values = this.#written.get(container) ?? new Map<unknown, unknown>();
     this.#written.set(container, values.set(key, value));
   }
 
+  /** Notes which object was deleted as a key. `set` is told only that one was. */
+  delete(container: Position, key: Position): void {
+    this.#deleted.push([container, key]);
+  }
+
   /** The objects of the handler must be known to be plain data. */
   checksum(): number {
+    return this.#sum((position, seed) => {
+      this.#hasEntries ||= isInEntry(position);
+      return hashOfPath(position, seed);
+    });
+  }
+
+  /**
+   * `checksum` takes all objects of a Set for the same, and all that are keys of a Map. This one tells them apart by their ranks.
+   * It is 0 if the command has not touched any. Call it after `checksum`, which finds that out.
+   */
+  entryChecksum(): number {
+    if (!this.#hasEntries && this.#deleted.length === 0) return 0;
+    let sum = this.#sum(hashOfRankedPath);
+    for (const [container, key] of this.#deleted)
+      sum = (sum + hashOfRankedPath(key, hashOfRankedPath(container, 1))) | 0;
+    return sum;
+  }
+
+  #sum(ofPath: HashOfPath): number {
     const pending: (readonly [value: object, seed: number])[] = [];
     let sum = 0;
     const add = (seed: number, key: unknown, value: unknown): void => {
-      const ofKey = hashOf(key, seed);
-      sum = (sum + hashOf(value, ofKey)) | 0;
+      const ofKey = hashOf(key, seed, ofPath);
+      sum = (sum + hashOf(value, ofKey, ofPath)) | 0;
       if (isAdded(key)) pending.push([key, seed]);
       if (isAdded(value)) pending.push([value, ofKey]);
     };
     for (const [container, values] of this.#written) {
-      const seed = hashOfPath(container, 0);
+      const seed = ofPath(container, 0);
       for (const [key, value] of values) add(seed, key, value);
     }
     const visited = new Set<object>();
@@ -62,9 +90,9 @@ function isAdded(value: unknown): value is object {
 }
 
 /** An object of the state stands for itself by its path. The contents of an added one are hashed later. */
-function hashOf(value: unknown, seed: number): number {
+function hashOf(value: unknown, seed: number, ofPath: HashOfPath): number {
   const origin = originOf(value);
-  return origin === undefined ? hashOfPrimitive(value, seed) : hashOfPath(origin, seed);
+  return origin === undefined ? hashOfPrimitive(value, seed) : ofPath(origin, seed);
 }
 
 function hashOfPrimitive(value: unknown, seed: number): number {
@@ -75,12 +103,22 @@ function hashOfPrimitive(value: unknown, seed: number): number {
   return hash32(isObject(value) ? "" : String(value), seed + (typeof value === "bigint" ? 1 : 2));
 }
 
-function hashOfPath(position: Position, seed: number): number {
+function hashOfPath(position: Position, seed: number, isRanked = false): number {
   let hash = seed;
   let at: Position | undefined = position;
   for (let length = 0; at !== undefined && length < MAX_PATH_LENGTH; length += 1) {
+    if (isRanked) at = at.entry ?? at;
     hash = hashOfPrimitive(at.key, hash);
     at = at.parent;
   }
   return hash;
+}
+
+function hashOfRankedPath(position: Position, seed: number): number {
+  return hashOfPath(position, seed, true);
+}
+
+function isInEntry(position: Position | undefined, length = MAX_PATH_LENGTH): boolean {
+  if (position === undefined || length === 0) return false;
+  return position.entry !== undefined || isInEntry(position.parent, length - 1);
 }

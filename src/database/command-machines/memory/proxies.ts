@@ -36,6 +36,7 @@ export function proxyOf(
   scope: Scope,
   parent?: Position,
   key?: unknown,
+  entry?: Position,
 ): object {
   const handler =
     kind === "object" || kind === "array"
@@ -43,6 +44,7 @@ export function proxyOf(
       : new CollectionHandler(target as Set<unknown>, kind === "set", scope);
   handler.parent = parent;
   handler.key = key;
+  handler.entry = entry;
   return handler.proxy;
 }
 
@@ -70,6 +72,7 @@ abstract class Handler<Target extends object> implements ProxyHandler<Target>, P
   readonly proxy: Target;
   parent: Position | undefined;
   key: unknown;
+  entry: Position | undefined;
 
   constructor(
     readonly target: Target,
@@ -332,26 +335,41 @@ function isNative(method: object): boolean {
 
 type ProxiedCollection = Proxied<CollectionHandler>;
 
+/** See `Position.entry`. */
+function entryAt(collection: Position, key: unknown, rank: number): Position | undefined {
+  return isObject(key) ? { parent: collection, key: rank } : undefined;
+}
+
 function keys(this: ProxiedCollection): Generator<unknown> {
-  const { entries, scope } = this[HANDLER];
-  return entries.map((key) => scope.expose(key));
+  const handler = this[HANDLER];
+  const { entries, scope } = handler;
+  return entries.map((key, _, rank) => scope.expose(key, undefined, undefined, entryAt(handler, key, rank)));
 }
 
 function values(this: ProxiedCollection): Generator<unknown> {
   const handler = this[HANDLER];
   const { entries, scope } = handler;
-  return entries.map((key, value) => scope.expose(value, handler, key));
+  return entries.map((key, value, rank) => scope.expose(value, handler, key, entryAt(handler, key, rank)));
 }
 
 function pairs(this: ProxiedCollection): Generator<[unknown, unknown]> {
   const handler = this[HANDLER];
   const { entries, scope } = handler;
-  return entries.map((key, value) => [scope.expose(key), scope.expose(value, handler, key)]);
+  return entries.map((key, value, rank) => {
+    const entry = entryAt(handler, key, rank);
+    return [scope.expose(key, undefined, undefined, entry), scope.expose(value, handler, key, entry)];
+  });
 }
 
-/** A checksum does not tell deleted objects apart, because that would cost as much as all that they refer to. */
-function primitiveOrNull(key: unknown): unknown {
-  return isObject(key) ? null : key;
+/** @param position stands for a key that is an object, because its contents may be of any size */
+function noteDeletion(
+  writer: Writer,
+  collection: Position,
+  key: unknown,
+  position: Position | undefined,
+): void {
+  writer.wrote(collection, isObject(key) ? null : key, DELETED);
+  if (position !== undefined) writer.deleted(collection, position);
 }
 
 const COLLECTION_METHODS = {
@@ -366,15 +384,15 @@ const COLLECTION_METHODS = {
     const { entries, scope, target } = this[HANDLER];
     const writer = scope.writer(target);
     const isDeleted = entries.delete(scope.storedFor(key), writer);
-    if (isDeleted) writer.wrote(this[HANDLER], primitiveOrNull(key), DELETED);
+    if (isDeleted) noteDeletion(writer, this[HANDLER], key, originOf(key));
     return isDeleted;
   },
   clear(this: ProxiedCollection): void {
     const { entries, scope, target } = this[HANDLER];
     const writer = scope.writer(target);
-    for (const key of entries.keys()) {
+    for (const [key, rank] of entries.map((key, _, rank) => [key, rank] as const)) {
       entries.delete(key, writer);
-      writer.wrote(this[HANDLER], primitiveOrNull(key), DELETED);
+      noteDeletion(writer, this[HANDLER], key, entryAt(this[HANDLER], key, rank));
     }
   },
   forEach(
@@ -393,7 +411,9 @@ const MAP_METHODS = {
     const handler = this[HANDLER];
     const { entries, scope } = handler;
     const stored = scope.storedFor(key);
-    return entries.has(stored) ? scope.expose(entries.get(stored), handler, stored) : undefined;
+    if (!entries.has(stored)) return undefined;
+    const origin = originOf(key);
+    return scope.expose(entries.get(stored), handler, stored, origin?.entry ?? origin);
   },
   set(this: ProxiedCollection, key: unknown, value: unknown): unknown {
     const { entries, scope, target } = this[HANDLER];

@@ -4,6 +4,8 @@
 export interface Position {
   readonly parent: Position | undefined;
   readonly key: unknown;
+  /** Tells apart the entries of a Map or Set whose keys are objects. It is set for both the key and the value of such an entry. */
+  readonly entry?: Position | undefined;
 }
 
 export interface Scope {
@@ -12,7 +14,7 @@ export interface Scope {
   /** Whether code has asked a Map or Set for its type, as `isDeepStrictEqual` does. Native code takes a proxy for neither. */
   wasTypeChecked: boolean;
   /** Returns what user code sees in place of a value of the state. */
-  expose(stored: unknown, parent?: Position, key?: unknown): unknown;
+  expose(stored: unknown, parent?: Position, key?: unknown, entry?: Position): unknown;
   /** The inverse of `expose`, for looking up a key. */
   storedFor(exposed: unknown): unknown;
   /** Counts steps against the budget of the command. */
@@ -37,6 +39,8 @@ export interface Writer {
   record(undo?: () => void, slots?: number): void;
   /** Notes a write for the checksum of the command. @param value as the handler has passed it */
   wrote(container: Position, key: unknown, value: unknown): void;
+  /** Notes which object the handler has deleted as a key, for the checksum of the command. */
+  deleted(container: Position, key: Position): void;
   /** Registers a check that can refuse the commit by throwing. */
   beforeCommit(check: () => void): void;
   onCommit(change: () => void): void;
