@@ -18,6 +18,7 @@ import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";
 import { SchemaOutlines } from "./schema-outline.js";
 import type { Issue, StandardSchema, Validate, Validation } from "./standard-schema.js";
 import { type FieldPaths, undeclaredFields } from "./undeclared-fields.js";
+import { UnknownFields } from "./unknown-fields.js";
 import { isZodSchema, zodValidator } from "./zod-validator.js";
 import { guardZod3, isZod3Schema } from "./zod3-guard.js";
 
@@ -48,6 +49,10 @@ export interface InputCodec {
   encodeAndCopy?(input: unknown): EncodedCopy | Promise<EncodedCopy>;
   /** @internal Only the codec of a Standard Schema has it. See `undeclaredFields`. */
   undeclaredIn?(input: unknown, skipped: FieldPaths): FieldPaths | undefined;
+  /** @internal Only the codec of a Standard Schema has it. See `UnknownFields`. */
+  droppedFrom?(input: unknown): FieldPaths;
+  /** @internal Only the codec of a Standard Schema has it. See `UnknownFields.hasVariants`. */
+  hasVariants?(): boolean;
   /** @internal Only the codec of a Standard Schema has it. See `SchemaOutlines.declares`. */
   declares?(path: readonly string[]): boolean;
   /** @internal Returns the form of a payload for another node. Only the codec of a database's requests has it. */
@@ -142,7 +147,10 @@ function standardCodec(command: string, schema: StandardSchema): InputCodec {
     };
   };
   const outlines = new SchemaOutlines(schema);
+  const unknownFields = new UnknownFields(outlines);
   return {
+    droppedFrom: (input) => unknownFields.in(input),
+    hasVariants: () => unknownFields.hasVariants,
     undeclaredIn: (input, skipped) => undeclaredFields(outlines, input, skipped),
     declares: (path) => outlines.declares(path),
     encode: validating(encodeValue),

@@ -94,7 +94,7 @@ export class SchemaOutlines {
   }
 
   #wrappedBy(definition: Fields): object[] {
-    const indirect = [lazyPartOf(definition), this.#referencedBy(definition)];
+    const indirect = [lazyPartOf(definition), referencedBy(definition, this.root)];
     return [...membersOf(definition, WRAPPED), ...indirect.filter(isObject)];
   }
 
@@ -114,13 +114,13 @@ export class SchemaOutlines {
       isIntersection(definition) ? names : names.filter((name) => sets.every((set) => set.has(name))),
     );
   }
+}
 
-  /** Follows a reference of JSON Schema, such as `#/$defs/node`. */
-  #referencedBy({ $ref: reference }: Fields): unknown {
-    if (typeof reference !== "string") return undefined;
-    const [, ...names] = reference.split("/");
-    return names.reduce<unknown>((parent, name) => Object(parent)[name], this.root);
-  }
+/** Follows a reference of JSON Schema, such as `#/$defs/node`. */
+export function referencedBy({ $ref: reference }: Fields, root: object): unknown {
+  if (typeof reference !== "string") return undefined;
+  const [, ...names] = reference.split("/");
+  return names.reduce<unknown>((parent, name) => Object(parent)[name], root);
 }
 
 /** Converts a schema of ArkType, or of another library that offers it. zod's conversion would call the program's defaults. */
@@ -131,7 +131,7 @@ function jsonSchemaOf(schema: StandardSchema): object | undefined {
   return vendor === "zod" ? undefined : unlessThrown(() => jsonSchema?.input(options));
 }
 
-function definitionOf(part: object): Fields {
+export function definitionOf(part: object): Fields {
   const { _zod: zod4, _def: zod3 } = Object(part);
   if (zod4 !== undefined) return zod4.def;
   return typeof zod3?.shape === "function" ? { ...zod3, shape: zod3.shape() } : (zod3 ?? part);
@@ -142,7 +142,7 @@ function membersOf(definition: Fields, names: readonly string[]): object[] {
 }
 
 /** Valibot passes the input to its getter, which may therefore fail without one. */
-function lazyPartOf({ getter, async }: Fields): unknown {
+export function lazyPartOf({ getter, async }: Fields): unknown {
   return typeof getter === "function" && async !== true ? unlessThrown(() => getter()) : undefined;
 }
 

@@ -85,6 +85,11 @@ test.each<[string, Release, (purge: object) => unknown]>([
     top,
   ],
   [
+    "zod, in a union whose other variant has the field",
+    (isNew) => z.union([ofZod(true).extend({ topic: z.string() }), ofZod(isNew)]),
+    top,
+  ],
+  [
     "zod/mini",
     (isNew) => mini.object({ tenant: mini.string(), ...(isNew && { before: mini.optional(mini.number()) }) }),
     top,
@@ -139,8 +144,11 @@ test.each<[string, InputSchema, InputSchema]>([
   expect(await fromNew({ tenant: "a", before: 10 })).toMatchObject({ tenant: "a" });
 });
 
-test("a leader may drop the surplus in an object that only its own release declares", async () => {
-  const { fromNew } = await rollOut(ofZod(false).extend({ filter: z.object({}) }), ofZod(false));
+test.for<[string, InputSchema]>([
+  ["an object", ofZod(false)],
+  ["a union", z.union([z.string(), ofZod(false)])],
+])("a leader may drop the surplus in an object that only its own release declares (%s)", async ([, next]) => {
+  const { fromNew } = await rollOut(ofZod(false).extend({ filter: z.object({}) }), next);
   expect(await fromNew({ tenant: "a", filter: { note: "" } })).toEqual({ tenant: "a", filter: {} });
 });
 

@@ -20,6 +20,7 @@ const BINARY_START = `${OBJECT_START},"protobuf":"`;
 /** Ends every request, so that its text never equals the output of a schema. The ledger would mistake such a match for a retry. */
 const END = " ";
 const FIELD = "undeclared";
+const VARIANT_FIELD = "dropped";
 
 /** @param schema is needed only for a command, whose request may go to another node */
 export function requestCodec(
@@ -29,11 +30,15 @@ export function requestCodec(
 ): InputCodec {
   const forOtherNode = (request: string): string => {
     if (message !== undefined && !request.startsWith(BINARY_START)) return request;
+    const input = message === undefined ? decodeValue(request) : undefined;
     const undeclared =
       message === undefined
-        ? schema?.undeclaredIn?.(decodeValue(request), NO_FIELDS)
+        ? schema?.undeclaredIn?.(input, NO_FIELDS)
         : undeclaredNumbers(message, binaryOf(request), NO_FIELDS);
-    return undeclared === undefined ? request : requestOfText(withUndeclared(request, undeclared));
+    if (undeclared === undefined) return request;
+    const dropped = schema?.hasVariants?.() === true ? schema.droppedFrom?.(input) : undefined;
+    const lists = { [FIELD]: [...undeclared], ...(dropped && { [VARIANT_FIELD]: [...dropped] }) };
+    return requestOfText(withLists(request, lists));
   };
   return {
     ...unvalidatedCodec(command),
@@ -90,6 +95,7 @@ export function parseRequest(
   if (message === undefined) {
     const input = decodeValue(text);
     requireKnownFields(text, (skipped) => schema.undeclaredIn?.(input, skipped));
+    requireKeptFields(text, () => schema.droppedFrom?.(input));
     return parsePlain(schema, input);
   }
   if (!text.startsWith(BINARY_START)) return schema.encode(rebuilt(message, decodeValue(text), toMessage));
@@ -174,23 +180,47 @@ type FindUndeclared = (skipped: FieldPaths) => FieldPaths | undefined;
  * list to the first object in the stored form of an input. That object gets a tag, because decoders of every version ignore the further
  * fields of a tagged one.
  */
-function withUndeclared(text: string, undeclared: FieldPaths): string {
+function withLists(text: string, lists: Readonly<Record<string, readonly string[]>>): string {
   const root = [parseJson(text)];
   const place = firstObjectIn(root);
   if (place === undefined) return text;
   const { parent, at, object } = place;
   const tagged = Object.hasOwn(object, "$") ? object : { $: "object", v: contentsOf(object, "object") };
-  parent[at] = { ...tagged, [FIELD]: [...undeclared] };
+  parent[at] = { ...tagged, ...lists };
   return JSON.stringify(root[0]);
 }
 
 /** A request without the list comes from this node. @throws RaftNodeError `proposalDropped` */
 function requireKnownFields(text: string, find: FindUndeclared): void {
   if (!text.includes(`"${FIELD}":`) || (find(NO_FIELDS)?.size ?? 0) === 0) return;
+  const listed = listIn(text, FIELD);
+  if (listed !== undefined) requireNone(find(listed));
+}
+
+/**
+ * `undeclared` merges the variants of a union, and leaders of every version rely on that. So a sender whose schema has variants also
+ * lists, as `dropped`, what the variant that applies drops.
+ * @throws RaftNodeError `proposalDropped`
+ */
+function requireKeptFields(text: string, findDropped: () => FieldPaths | undefined): void {
+  if (!text.includes(`"${VARIANT_FIELD}":`)) return;
+  const dropped = findDropped() ?? NO_FIELDS;
+  const listed = dropped.size === 0 ? undefined : listIn(text, VARIANT_FIELD);
+  if (listed === undefined) return;
+  // Of an object that the sender drops whole, the leader may drop any part.
+  const isListed = (path: string): boolean =>
+    listed.has(path) || (path.includes(".") && isListed(path.slice(0, path.lastIndexOf("."))));
+  requireNone([...dropped].filter((path) => !isListed(path)));
+}
+
+function listIn(text: string, name: string): FieldPaths | undefined {
   const object = firstObjectIn([parseJson(text)])?.object;
-  const listed = object !== undefined && Object.hasOwn(object, "$") ? object[FIELD] : undefined;
-  if (!Array.isArray(listed)) return;
-  const [unknown] = find(new Set(listed)) ?? [];
+  const listed = object !== undefined && Object.hasOwn(object, "$") ? object[name] : undefined;
+  return Array.isArray(listed) ? new Set(listed) : undefined;
+}
+
+function requireNone(unknownFields: Iterable<string> = []): void {
+  const [unknown] = unknownFields;
   if (unknown === undefined) return;
   throw new RaftNodeError(
     "proposalDropped",

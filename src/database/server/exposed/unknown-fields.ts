@@ -4,7 +4,6 @@
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { abridged } from "../../../util/shown.js";
 import { undeclaredInMessage } from "../../engine/requests/request-input.js";
-import { NO_FIELDS } from "../../input/undeclared-fields.js";
 import type { Exposure, QuerySchema } from "./exposure.js";
 
 const MAX_FIELD_LENGTH = 200;
@@ -21,8 +20,7 @@ export function unknownFieldError(
 ): RaftNodeError | undefined {
   if (dropsUnknownFields || rules === undefined) return undefined;
   const { schema, message } = rules;
-  const fields =
-    message === undefined ? schema.undeclaredIn?.(input, NO_FIELDS) : undeclaredInMessage(message, input);
+  const fields = message === undefined ? schema.droppedFrom?.(input) : undeclaredInMessage(message, input);
   const [field] = fields ?? [];
   if (field === undefined) return undefined;
   const problem = `this release has no field "${abridged(field, MAX_FIELD_LENGTH)}"`;

@@ -1,7 +1,7 @@
 // A remote call whose input has a field that the node's release lacks.
 
 import { UninterpretedOptionSchema } from "@bufbuild/protobuf/wkt";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { connectDatabase } from "../../../../src/client.js";
 import { defineDatabase, table } from "../../../../src/index.js";
@@ -9,14 +9,15 @@ import { startCluster } from "../../../support/nodes.js";
 import { PATIENT } from "../../client/shop.js";
 
 const input = z.object({ filter: z.object({ tenant: z.string() }) });
+const selectAll = vi.fn((_: z.infer<typeof input>) => ({ rows: {} }));
 const machine = defineDatabase({
   tables: { rows: table<string, number>() },
   commands: {
-    purge: { input, apply: () => "all" },
-    name: { input: UninterpretedOptionSchema, apply: () => "named" },
+    purge: { input, apply: (_, given) => given },
+    name: { input: UninterpretedOptionSchema, apply: (_, { name }) => name.map((each) => Object.keys(each)) },
   },
-  queries: { list: (_, _input: z.infer<typeof input>) => "all" },
-  views: { all: (_: z.infer<typeof input>) => ({ rows: {} }) },
+  queries: { list: (_, given: z.infer<typeof input>) => given },
+  views: { all: selectAll },
 });
 const filter = { tenant: "acme", before: 10 };
 const part = { namePart: "a", isExtension: false, before: 10 };
@@ -52,5 +53,11 @@ test("a command, a query and a view are refused if their schema would drop a fie
 });
 
 test("with dropsUnknownFields, they run without the field", async () => {
-  for (const call of await callsTo(true)) await call();
+  const [purge, name, list, view] = await callsTo(true);
+  const kept = { filter: { tenant: "acme" } };
+  expect(await purge?.()).toEqual(kept);
+  expect(await name?.()).toEqual([["$typeName", "namePart", "isExtension"]]);
+  expect(await list?.()).toEqual(kept);
+  await view?.();
+  expect(selectAll.mock.lastCall?.[0]).toEqual(kept);
 });

@@ -1,0 +1,193 @@
+// Translates one part of a schema into a form that is the same for zod 4, zod 3, Valibot and JSON Schema. A part that is not known
+// here accepts and keeps anything, so nothing is concluded from it.
+
+import { type Fields, isObject, type ObjectKind } from "../protocol/values/object-kinds.js";
+import { definitionOf, lazyPartOf, referencedBy } from "./schema-outline.js";
+
+/** The part for a value that is kept whole, or that the program's own code receives whole. */
+export const ANYTHING: object = { type: "unknown" };
+
+/** A part that describes the contents of an object, a record, an array, a tuple, a map or a set. */
+export interface Container {
+  readonly form: "container";
+  readonly kind: ObjectKind;
+  /** The parts by the name of a field, or by the index in a tuple. */
+  readonly fields: ReadonlyMap<string, object>;
+  /** The part for all other contents. Undefined if they are dropped or refused. */
+  readonly rest: object | undefined;
+  /** The part for the keys of a map or a record. */
+  readonly keys?: object | undefined;
+}
+
+/** It accepts no container. */
+interface Scalar {
+  readonly form: "scalar";
+  /** It is set for a literal. */
+  readonly values: readonly unknown[] | undefined;
+}
+
+/** The first part of a `union` that accepts a value parses it. With `all`, every part does, and the results are merged. */
+interface Combination {
+  readonly form: "union" | "all";
+  readonly parts: readonly object[];
+}
+
+type Form = Container | Scalar | Combination | { readonly form: "anything" };
+
+export type SchemaPart = Form & {
+  /** Whether the part itself may call the program's code, which may have side effects. */
+  readonly hasCallback: boolean;
+};
+
+const names = (list: string): ReadonlySet<unknown> => new Set(list.split(" "));
+
+// The names of types are in lower case, without underscores and without the prefix of zod 3.
+const SCALARS = names(
+  "string number integer bigint boolean null undefined void never nan date literal enum nativeenum picklist templateliteral",
+);
+const PLAIN_WRAPPERS = names(
+  "optional exactoptional nullable nullish undefinedable nonoptional nonnullable nonnullish readonly branded",
+);
+const WRAPPERS_WITH_CALLBACK = names("default prefault catch effects");
+const UNKNOWN = names("any unknown");
+/** The checks of zod 4 that run only zod's own code. */
+const PLAIN_CHECK = /^(less_than|greater_than|multiple_of|\w+_(format|equals)|(min|max)_\w+|describe|meta)$/;
+
+/** @param root the whole schema, to which JSON Schema may refer */
+export function readPart(part: object, root: object): SchemaPart {
+  const definition = definitionOf(part);
+  const isJsonSchema = !("~standard" in part) && part !== ANYTHING && !("~standard" in root);
+  if (isJsonSchema) return { ...formOfJsonSchema(definition, root), hasCallback: true };
+  const stages = objectsIn(definition["pipe"], definition["in"], definition["out"]);
+  if (stages.length > 0) {
+    // Only the first stage that does anything sees the caller's input.
+    const first = stages.find((stage) => !passesThrough(definitionOf(stage))) ?? ANYTHING;
+    return { form: "all", parts: [first], hasCallback: true };
+  }
+  const form = formOf(definition);
+  const isUnknownType = form.form === "anything" && !UNKNOWN.has(typeOf(definition));
+  return { ...form, hasCallback: isUnknownType || hasCallback(definition) };
+}
+
+/** Returns the parts that a part contains. */
+export function partsIn(part: SchemaPart): readonly object[] {
+  if (part.form === "container") return objectsIn(part.rest, part.keys, [...part.fields.values()]);
+  return "parts" in part ? part.parts : [];
+}
+
+function typeOf({ typeName, type }: Fields): string {
+  return String(typeName ?? type)
+    .replaceAll(/^Zod|_/g, "")
+    .toLowerCase();
+}
+
+function objectsIn(...members: readonly unknown[]): object[] {
+  return members.flat().filter(isObject);
+}
+
+function passesThrough(definition: Fields): boolean {
+  return UNKNOWN.has(typeOf(definition)) && !hasCallback(definition) && definition["pipe"] === undefined;
+}
+
+function hasCallback(definition: Fields): boolean {
+  const { checks, fn, fallback, async, default: defaultValue } = definition;
+  const isOwnCheck = ({ check, fn: ownFormat }: Fields): boolean =>
+    check !== undefined && (ownFormat !== undefined || !PLAIN_CHECK.test(String(check)));
+  return (
+    WRAPPERS_WITH_CALLBACK.has(typeOf(definition)) ||
+    async === true ||
+    [fn, fallback, defaultValue].some((member) => typeof member === "function") ||
+    objectsIn(checks).map(definitionOf).some(isOwnCheck)
+  );
+}
+
+function container(kind: ObjectKind, fields: unknown, rest: unknown, keys?: unknown): Container {
+  const declared = Object.entries<unknown>(Object(fields));
+  const [other] = objectsIn(rest).filter((part) => typeOf(definitionOf(part)) !== "never");
+  return {
+    form: "container",
+    kind,
+    fields: new Map(declared.map(([name, part]) => [name, isObject(part) ? part : ANYTHING])),
+    rest: other,
+    keys: objectsIn(keys)[0],
+  };
+}
+
+function formOf(definition: Fields): Form {
+  const { shape, entries, catchall, rest, items, options, left, right, type } = definition;
+  const { element, item, keyType, key, valueType, value } = definition;
+  const name = typeOf(definition);
+  switch (name) {
+    case "object":
+    case "strictobject":
+    case "objectwithrest": {
+      const isLoose = definition["unknownKeys"] === "passthrough";
+      return container("object", shape ?? entries, isLoose ? ANYTHING : (catchall ?? rest));
+    }
+    case "looseobject":
+      return container("object", entries, ANYTHING);
+    case "record":
+      return container(
+        "object",
+        {},
+        definition["mode"] === "loose" ? ANYTHING : (valueType ?? value),
+        keyType ?? key,
+      );
+    case "array":
+      return container("array", {}, element ?? item ?? type);
+    case "tuple":
+    case "stricttuple":
+    case "loosetuple":
+    case "tuplewithrest":
+      return container("array", items, rest ?? ANYTHING);
+    case "map":
+    case "set":
+      return container(name, {}, valueType ?? value, keyType ?? key);
+    case "union":
+    case "discriminatedunion":
+    case "variant":
+      return { form: "union", parts: objectsIn(options) };
+    case "intersection":
+    case "intersect":
+      return { form: "all", parts: objectsIn(left, right, options) };
+    default:
+      return SCALARS.has(name) ? formOfScalar(definition) : formOfWrapper(definition);
+  }
+}
+
+function formOfScalar(definition: Fields): Form {
+  const { coerce, values, value, literal, fallback } = definition;
+  if (coerce === true || fallback !== undefined) return { form: "anything" };
+  const given = "value" in definition ? value : literal;
+  const literals = Array.isArray(values) ? values : [given];
+  return { form: "scalar", values: typeOf(definition) === "literal" ? literals : undefined };
+}
+
+function formOfWrapper(definition: Fields): Form {
+  const { innerType, wrapped, schema, type, effect, getter } = definition;
+  const name = typeOf(definition);
+  // Valibot passes the input to the getter of a lazy schema, which may choose by it.
+  const isLazy = name === "lazy" && typeof getter === "function" && getter.length === 0;
+  const isWrapper = PLAIN_WRAPPERS.has(name) || WRAPPERS_WITH_CALLBACK.has(name);
+  const isPreprocess = Object(effect).type === "preprocess";
+  const parts = objectsIn(
+    isLazy && lazyPartOf(definition),
+    isWrapper && !isPreprocess && (innerType ?? wrapped ?? schema ?? type),
+  );
+  return parts.length === 0 ? { form: "anything" } : { form: "all", parts };
+}
+
+function formOfJsonSchema(definition: Fields, root: object): Form {
+  const { type, properties, additionalProperties, patternProperties, items, prefixItems } = definition;
+  const variants = objectsIn(definition["anyOf"], definition["oneOf"]);
+  if (variants.length > 0) return { form: "union", parts: variants };
+  const parts = objectsIn(definition["allOf"], referencedBy(definition, root));
+  if (parts.length > 0) return { form: "all", parts };
+  if (type === "array") return container("array", prefixItems, isObject(items) ? items : ANYTHING);
+  const isOpen = additionalProperties === true || patternProperties !== undefined;
+  if (properties !== undefined || isObject(additionalProperties))
+    return container("object", properties, isOpen ? ANYTHING : additionalProperties);
+  const values = "const" in definition ? [definition["const"]] : definition["enum"];
+  if (Array.isArray(values) && !values.some(isObject)) return { form: "scalar", values };
+  return SCALARS.has(type) ? { form: "scalar", values: undefined } : { form: "anything" };
+}
