@@ -175,20 +175,25 @@ function samples(wrappers: Record<string, Wrap>, depth: number): fc.Arbitrary<Sa
   );
 }
 
-/** Returns the names of the fields that the input has, and the output lacks. */
-function missingIn(output: unknown, input: unknown): string[] {
+/**
+ * Returns the names of the fields that the input has, and the output lacks.
+ * @param withContents whether the fields inside a missing one count too
+ */
+function missingIn(output: unknown, input: unknown, withContents = false): string[] {
   if (!isObject(input) || !isObject(output)) return [];
   return Object.entries(input).flatMap(([name, field]) =>
-    name in output ? missingIn(Reflect.get(output, name), field) : name,
+    name in output
+      ? missingIn(Reflect.get(output, name), field, withContents)
+      : [name, ...(withContents ? missingIn({}, field, true) : [])],
   );
 }
 
-/** Calls `compare` with the names of the fields that the check finds, and those that zod drops. */
-function compareWithZod(
+/** Calls `compare` with the names of the fields that the check finds, the input, and zod's output. */
+async function compareWithZod(
   wrappers: Record<string, Wrap>,
-  compare: (found: Set<string>, dropped: Set<string>) => void,
-): void {
-  const runs = propertyRuns(1_500);
+  compare: (found: Set<string>, input: unknown, output: unknown) => void,
+): Promise<void> {
+  const runs = propertyRuns();
   console.info(`random schemas: PROPERTY_SEED=${runs.seed}`);
   const cases = samples(wrappers, 3).chain(({ text, schema, inputs }) =>
     inputs.map((input) => ({ schema, input, [fc.toStringMethod]: () => `${text} ${JSON.stringify(input)}` })),
@@ -198,11 +203,11 @@ function compareWithZod(
     callbackRuns = 0;
     const found = droppedBy(schema, input).map((path) => path.split(".").at(-1) ?? "");
     expect(callbackRuns).toBe(0);
-    const dropped = missingIn(outputOf(schema, input), input);
-    if (dropped.length > 0) withDroppedFields += 1;
-    compare(new Set(found), new Set(dropped));
+    const output = outputOf(schema, input);
+    if (found.length > 0) withDroppedFields += 1;
+    compare(new Set(found), input, output);
   });
-  fc.assert(property, runs);
+  await fc.assert(property, runs);
   expect(withDroppedFields).toBeGreaterThan(runs.numRuns / 20);
 }
 
@@ -215,12 +220,14 @@ function outputOf(schema: z.ZodType, input: unknown): unknown {
   }
 }
 
-test("for a random schema without callbacks, the check finds exactly the fields that zod drops", () => {
-  compareWithZod(PLAIN_WRAPPERS, (found, dropped) => expect(found).toEqual(dropped));
+test("for a random schema without callbacks, the check finds exactly the fields that zod drops", async () => {
+  await compareWithZod(PLAIN_WRAPPERS, (found, input, output) =>
+    expect(found).toEqual(new Set(missingIn(output, input))),
+  );
 });
 
-test("for a random schema with callbacks, the check runs none, and finds no field that zod keeps", () => {
-  compareWithZod(WRAPPERS_WITH_CALLBACK, (found, dropped) =>
-    expect([...found.difference(dropped)]).toEqual([]),
+test("for a random schema with callbacks, the check runs none, and finds no field that zod keeps", async () => {
+  await compareWithZod(WRAPPERS_WITH_CALLBACK, (found, input, output) =>
+    expect([...found.difference(new Set(missingIn(output, input, true)))]).toEqual([]),
   );
 });
