@@ -4,6 +4,8 @@ import { useEffect, useState } from "preact/hooks";
 
 export interface Route {
   readonly page: string;
+  /** What directly follows the page name, from its question mark on. It is usually empty. */
+  readonly query: string;
   /** The part after the page name, such as a key. */
   readonly rest: string;
   /** The same part, split at the slashes that `linkTo` puts between its segments. */
@@ -21,8 +23,8 @@ export function takeLoginRequest(): boolean {
 }
 
 function read(hash: string): Route {
-  const [, page = "", rest = ""] = /^#\/([^/]*)\/?(.*)$/s.exec(hash) ?? [];
-  return { page, rest: decode(rest), segments: rest === "" ? [] : rest.split("/").map(decode) };
+  const [, page = "", query = "", rest = ""] = /^#\/([^/?]*)([^/]*)\/?(.*)$/s.exec(hash) ?? [];
+  return { page, query, rest: decode(rest), segments: rest === "" ? [] : rest.split("/").map(decode) };
 }
 
 function decode(text: string): string {

@@ -79,29 +79,46 @@ async function startBroker() {
   return { page, second, third, restart };
 }
 
-test.runIf(hasBrowser)("groups that are only opening get no advice that gives up data", async () => {
-  const { page, second, third, restart } = await startBroker();
-  await Promise.all([second.close(), third.close()]);
-  await page.getByText("1 of 3 voters run, 2 are needed").waitFor();
-  const mayOpen = Promise.withResolvers<void>();
-  const restarted = restart(mayOpen.promise);
-  try {
-    await page.getByText("writes wait for voters that are still opening").waitFor();
-    await page.getByText("node 3 has not opened them yet").waitFor();
-    await page.getByText("node 2 has not opened them yet").waitFor();
-    expect(await page.locator(".findings").textContent()).not.toMatch(/group delete|recover FOLDER/);
-  } finally {
-    mayOpen.resolve();
-    await restarted;
-  }
-  await allVotersReady(page);
-});
+test.runIf(hasBrowser)(
+  "groups that are only opening are not called missing, and get no advice that gives up data",
+  async () => {
+    const { page, second, third, restart } = await startBroker();
+    await Promise.all([second.close(), third.close()]);
+    const groupPage = await open(`${page.url().split("#")[0]}#/groups/1`);
+    const member = groupPage.getByRole("row", { name: "Node 2" });
+    await member.getByText("no response").waitFor();
+    // The list of nodes will show the node as running, while the reports of the group are still those from its absence.
+    await groupPage.route("**/*HostService/Groups", () => {});
+    await groupPage.waitForRequest("**/*HostService/Groups");
+    await page.getByText("1 of 3 voters run, 2 are needed").waitFor();
+    const mayOpen = Promise.withResolvers<void>();
+    const restarted = restart(mayOpen.promise);
+    try {
+      await page.getByText("writes wait for voters that are still opening").waitFor();
+      await page.getByText("node 3 has not opened them yet").waitFor();
+      await page.getByText("node 2 has not opened them yet").waitFor();
+      expect(await page.locator(".findings").textContent()).not.toMatch(/group delete|recover FOLDER/);
+      await member.getByText("It has not listed its groups.").waitFor();
+      await groupPage.unrouteAll({ behavior: "ignoreErrors" });
+      await member.getByText("opening").waitFor();
+    } finally {
+      mayOpen.resolve();
+      await restarted;
+    }
+    await allVotersReady(page);
+  },
+);
 
 test.runIf(hasBrowser)(
   "a dead node gets advice and no green verdict, and an emptied page is left",
   async () => {
     const { page, second, third, restart } = await startBroker();
+    // A frozen node delays the check of the groups, which the table of nodes does not wait for.
+    await page.route("**/*HostService/Groups", () => {});
     await third.close();
+    await page.getByRole("row", { name: "Node 3" }).getByText("no response").waitFor();
+    expect(await page.locator(".findings").isVisible()).toBe(false);
+    await page.unrouteAll({ behavior: "ignoreErrors" });
     await page.getByText("raft-node member remove 3").waitFor();
     expect(await page.locator(".verdict").count()).toBe(0);
     const atRisk = page.locator(".finding", { hasText: "and 22 more: 2 of 3 voters run" });

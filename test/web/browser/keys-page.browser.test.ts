@@ -13,12 +13,12 @@ const button = (page: Page, name: string) => page.getByRole("button", { name, ex
 describe.runIf(hasBrowser)("the keys page", () => {
   let client: PlacementClient;
   let url: ConsoleCluster["url"];
+  let cluster: ConsoleCluster["cluster"];
 
   /** The tests share one cluster and tolerate each other's keys. */
   beforeAll(async () => {
-    const started = await startConsoles(afterAll);
-    url = started.url;
-    client = new PlacementClient({ endpoints: started.cluster.endpoints, deadlineMs: 15_000 });
+    ({ url, cluster } = await startConsoles(afterAll));
+    client = new PlacementClient({ endpoints: cluster.endpoints, deadlineMs: 15_000 });
   });
   afterAll(() => client.close());
 
@@ -85,6 +85,16 @@ describe.runIf(hasBrowser)("the keys page", () => {
     await button(page, "Save").click();
     await page.getByText("The lease of this key has ended").waitFor();
     await button(page, "Cancel").click();
+  });
+
+  test("a search shows a key that another client creates afterwards", async () => {
+    const page = await open(url(1n, "keys"));
+    await page.getByText("listening").waitFor();
+    await page.getByLabel("Search keys").fill("latecomer");
+    await page.getByText(/^0 keys found( in \d+)?$/).waitFor();
+    await client.set("the/latecomer", "here");
+    await page.getByText(/^1 key found( in \d+)?$/).waitFor();
+    expect(await page.locator("aside").getByRole("link").allTextContents()).toEqual(["the/latecomer"]);
   });
 
   test("renders markup in keys and values as text", async () => {
@@ -188,6 +198,20 @@ describe.runIf(hasBrowser)("the keys page", () => {
     await lost.waitFor();
     await page.getByText("There is no such key.").waitFor();
     expect(await client.get("doubt")).toBeUndefined();
+  });
+
+  test("the warning about stale data ends when a leader responds again", async () => {
+    await client.set("outage", "as it was");
+    const page = await open(url(1n, "keys"));
+    await link(page, "outage").waitFor();
+    await Promise.all([cluster.stopNode(2n), cluster.stopNode(3n)]);
+    await link(page, "outage").click();
+    await page.locator("pre").getByText("as it was").waitFor();
+    const warning = page.getByText("this data may be stale");
+    await warning.waitFor();
+    await Promise.all([cluster.startNode(2n), cluster.startNode(3n)]);
+    await warning.waitFor({ state: "detached" });
+    expect(await button(page, "Edit").isEnabled()).toBe(true);
   });
 
   test("paginates a large store and searches keys by substring", async () => {

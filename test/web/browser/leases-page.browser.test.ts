@@ -40,22 +40,32 @@ test.runIf(hasBrowser)("a lock passes to the next waiter when the holder's lease
   await expect.poll(() => page.evaluate("document.documentElement.scrollWidth")).toBe(390);
 });
 
-test.runIf(hasBrowser)("a lease has the id that the command prints and accepts", async () => {
-  const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
-  const command = (...args: string[]) => runInProcess(...args, "-e", cluster.address(1n));
-  for (const id of ["16", "10"]) {
-    await command("lease", "grant", "--id", id, "--ttl-ms", "7200000");
-    await command("put", `of-${id}`, "value", "--lease", id);
-  }
-  const page = await open(url(1n, "leases"));
-  const row = (key: string) => page.getByRole("row", { name: key });
-  const shown = await row("of-16").getByRole("rowheader").textContent();
-  expect(shown).toBe("16");
-  await row("of-16")
-    .getByText(/^1 h 5\d min of 2 h$/)
-    .waitFor();
-  await command("lease", "revoke", `${shown}`);
-  await row("of-16").waitFor({ state: "detached" });
-  await row("of-10").getByRole("link").click();
-  expect(await page.getByText("Attached to lease").locator("+ dd").textContent()).toBe("10");
-});
+test.runIf(hasBrowser)(
+  "a lease, and the dialog that revokes it, follow what the command does with its id",
+  async () => {
+    const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
+    const command = (...args: string[]) => runInProcess(...args, "-e", cluster.address(1n));
+    for (const id of ["16", "10"]) {
+      await command("lease", "grant", "--id", id, "--ttl-ms", "7200000");
+      await command("put", `of-${id}`, "value", "--lease", id);
+    }
+    const page = await open(url(1n, "leases"));
+    const row = (key: string) => page.getByRole("row", { name: key });
+    const shown = await row("of-16").getByRole("rowheader").textContent();
+    expect(shown).toBe("16");
+    await row("of-16")
+      .getByText(/^1 h 5\d min of 2 h$/)
+      .waitFor();
+    await row("of-16").getByRole("button", { name: "Revoke" }).click();
+    const dialog = page.getByRole("dialog");
+    await dialog.getByText("Its key is deleted").waitFor();
+    await command("put", "later", "value", "--lease", "16");
+    await dialog.getByText("Its 2 keys are deleted").waitFor();
+    await command("lease", "revoke", `${shown}`);
+    await dialog.getByText("This lease has already ended.").waitFor();
+    await dialog.getByRole("button", { name: "Cancel" }).click();
+    await row("of-16").waitFor({ state: "detached" });
+    await row("of-10").getByRole("link").click();
+    expect(await page.getByText("Attached to lease").locator("+ dd").textContent()).toBe("10");
+  },
+);

@@ -86,12 +86,14 @@ test.runIf(hasBrowser)(
   },
 );
 
-test.runIf(hasBrowser)("the page names a forgotten draft, and then moves past a frozen node", async () => {
+test.runIf(hasBrowser)("the page links forgotten drafts, and then moves past a frozen node", async () => {
   const { cluster, url } = await startConsoles(onTestFinished);
   await clientOf(cluster.endpoints).set("note", "saved");
   const page = await open(url(1n, "keys/note"));
   await page.getByRole("button", { name: "Edit" }).click();
   await page.getByRole("textbox", { name: "Value" }).fill("unsaved");
+  await page.getByRole("button", { name: "New" }).click();
+  await page.getByRole("textbox", { name: "Key", exact: true }).fill("fresh");
   await page.getByRole("link", { name: "Cluster" }).click();
   await page
     .getByRole("row", { name: "Node 3" })
@@ -100,6 +102,9 @@ test.runIf(hasBrowser)("the page names a forgotten draft, and then moves past a 
   // Node 2 stays in the last report, and never responds to this browser.
   await page.route(`${new URL(url(2n)).origin}/**`, () => {});
   await cluster.stopNode(1n);
+  await page.getByRole("link", { name: "the unsaved key under New" }).click();
+  expect(await page.getByRole("textbox", { name: "Key", exact: true }).inputValue()).toBe("fresh");
+  await page.getByRole("button", { name: "Cancel" }).click();
   await page.getByRole("link", { name: "the unsaved edit of note" }).click();
   await page.getByRole("button", { name: "Cancel" }).click();
   await page.waitForURL(url(3n, "keys/note"));

@@ -103,7 +103,16 @@ test.runIf(hasBrowser)("the search finds keys of each type, and a row leads back
   await search("-1");
   await page.getByText("There is no such key.").waitFor();
 
+  await search("7");
+  await firstKey("7n");
+  await page.getByRole("button", { name: "Previous" }).click();
+  await firstKey("0n");
+  expect(await page.getByRole("searchbox").inputValue()).toBe("-1");
+
   await page.getByRole("button", { name: "Next" }).click();
+  await firstKey("100n");
+  expect(await page.getByRole("searchbox").inputValue()).toBe("");
+  expect((await link("100n").boundingBox())?.y).toBeGreaterThan(0);
   for (const goBack of [() => page.goBack(), () => link("bigints").click()]) {
     await link("150n").click();
     await page.locator("pre").getByText("150").waitFor();

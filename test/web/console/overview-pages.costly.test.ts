@@ -316,7 +316,7 @@ test("paginates unhealthy groups and shows the members of a group", async () => 
   await page.until(() => (rowsOf().length === 2 ? true : undefined));
   expect(rowsOf()).toEqual([
     { name: "Node 1h:1", Role: "leader", State: "running", Term: "1,234", Applied: "34", Lag: "1" },
-    { name: "Node 2h:2", Role: "voter", State: "missing", "": "away" },
+    { name: "Node 2h:2", Role: "voter", State: "no response", "": "away" },
   ]);
 });
 

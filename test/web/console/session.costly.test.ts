@@ -326,10 +326,10 @@ test("a link round-trips any key name", async () => {
   // Navigate at once, before the page has added its listener.
   const rest = "a/b c%20#?ü\n";
   location.hash = linkTo("keys", rest);
-  await page.says(JSON.stringify({ page: "keys", rest, segments: [rest] }));
+  await page.says(JSON.stringify({ page: "keys", query: "", rest, segments: [rest] }));
   location.hash = linkTo("cluster");
-  await page.says(JSON.stringify({ page: "cluster", rest: "", segments: [] }));
+  await page.says(JSON.stringify({ page: "cluster", query: "", rest: "", segments: [] }));
   // A user can type an invalid escape.
   location.hash = "#/keys/100%";
-  await page.says(JSON.stringify({ page: "keys", rest: "100%", segments: ["100%"] }));
+  await page.says(JSON.stringify({ page: "keys", query: "", rest: "100%", segments: ["100%"] }));
 });

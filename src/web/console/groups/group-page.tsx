@@ -27,8 +27,9 @@ interface Member {
   readonly id: bigint;
   readonly address: string;
   readonly role: string;
-  /** Undefined if the node does not host the group or does not respond. */
+  /** Undefined if the node has not opened the group or does not respond. */
   readonly report: GroupReport | undefined;
+  readonly isSilent: boolean;
   /** Available only if the node that served the page is also a member. */
   readonly metrics: MetricsResponse | undefined;
   readonly problem: string;
@@ -36,13 +37,17 @@ interface Member {
 
 export function GroupPage({ id, nodes, isUnreachable, statePath }: GroupPageProps) {
   const polled = usePolled(async (call) => {
-    const { groups } = await host.groups({ fromId: id, limit: 1, allProcesses: true }, call);
+    const { groups, silentProcesses } = await host.groups({ fromId: id, limit: 1, allProcesses: true }, call);
     const reports = groups.filter((group) => group.id === id);
     const isHere = reports.some(
       ({ processId, state }) => processId === nodes.id && state === GroupState.RUNNING,
     );
     const cluster = isHere ? await metrics.cluster({}, { ...call, ...toGroup(id) }) : undefined;
-    return { reports, metrics: cluster?.nodes.flatMap((node) => node.metrics ?? []) ?? [] };
+    return {
+      reports,
+      silent: silentProcesses,
+      metrics: cluster?.nodes.flatMap((node) => node.metrics ?? []) ?? [],
+    };
   }, []);
   const { response, problem } = polled;
   if (response === undefined)
@@ -68,7 +73,7 @@ export function GroupPage({ id, nodes, isUnreachable, statePath }: GroupPageProp
             </tr>
           </thead>
           <tbody>
-            {membersOf(nodes, response.reports, response.metrics).map((member) => (
+            {membersOf(nodes, response).map((member) => (
               <MemberRow key={`${member.id}`} member={member} commit={commit} />
             ))}
           </tbody>
@@ -85,10 +90,16 @@ export function GroupPage({ id, nodes, isUnreachable, statePath }: GroupPageProp
   );
 }
 
+interface GroupFacts {
+  readonly reports: readonly GroupReport[];
+  /** The nodes that did not list their groups. The list of nodes is polled separately, and may show them as running. */
+  readonly silent: readonly bigint[];
+  readonly metrics: readonly MetricsResponse[];
+}
+
 function membersOf(
   { processes }: ProcessesResponse,
-  reports: readonly GroupReport[],
-  responses: readonly MetricsResponse[],
+  { reports, silent, metrics: responses }: GroupFacts,
 ): readonly Member[] {
   const leader = leadingReport(reports);
   const known = leader ?? reports.find(({ voters }) => voters.length > 0);
@@ -97,18 +108,16 @@ function membersOf(
     if (known?.voters.includes(id)) return "voter";
     return known?.learners.includes(id) ? "learner" : undefined;
   };
-  return processes.flatMap(({ id, address, metrics: processMetrics, problem }) => {
+  return processes.flatMap(({ id, address, problem }) => {
     const report = reports.find(({ processId }) => processId === id);
     const role = roleOf(id);
     if (report === undefined && role === undefined) return [];
-    const why =
-      processMetrics === undefined
-        ? problem
-        : report === undefined
-          ? "It does not host the group."
-          : report.problem;
+    const isSilent = silent.includes(id) || (report === undefined && problem !== "");
+    // A node that is starting responds before it lists its groups.
+    const whyMissing = isSilent ? problem || "It has not listed its groups." : "It has not opened the group.";
+    const why = report?.problem ?? whyMissing;
     const own = responses.find((response) => response.id === id);
-    return { id, address, role: role ?? "not a member", report, metrics: own, problem: why };
+    return { id, address, role: role ?? "not a member", report, isSilent, metrics: own, problem: why };
   });
 }
 
@@ -118,7 +127,10 @@ interface RowProps {
   readonly commit: bigint | undefined;
 }
 
-function MemberRow({ member: { id, address, role, report, metrics: own, problem }, commit }: RowProps) {
+function MemberRow({
+  member: { id, address, role, report, isSilent, metrics: own, problem },
+  commit,
+}: RowProps) {
   return (
     <tr>
       <th scope="row">
@@ -130,7 +142,11 @@ function MemberRow({ member: { id, address, role, report, metrics: own, problem 
         <span class={role === "leader" ? "badge accent" : "badge"}>{role}</span>
       </td>
       <td data-name="State">
-        {report === undefined ? <span class="badge bad">missing</span> : <StateBadge report={report} />}
+        {report === undefined ? (
+          <span class="badge bad">{isSilent ? "no response" : "missing"}</span>
+        ) : (
+          <StateBadge report={report} />
+        )}
       </td>
       {own === undefined || problem !== "" ? (
         <td colSpan={3} class={problem === "" ? "muted wide" : "why"}>

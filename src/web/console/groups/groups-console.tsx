@@ -134,22 +134,33 @@ interface Diagnosis {
   readonly findings: readonly Finding[];
   /** The first group that was not checked, or 0 if all were. */
   readonly nextId: bigint;
+  /** The state of the nodes on which the findings rest. See `healthOf`. */
+  readonly health: string;
+}
+
+/** A change of this starts the check anew. It must change rarely, unlike the leaders, or a long check would never end. */
+function healthOf(processes: readonly ProcessReport[]): string {
+  return processes
+    .map(({ id, groups }) => (groups === undefined ? id : [id, groups.failed > 0, groups.opening > 0]))
+    .join();
 }
 
 /** The findings of `raft-node doctor` for nodes with many groups. */
 export function GroupFindings({ nodes: { processes } }: { readonly nodes: ProcessesResponse }) {
   const mostGroups = Math.max(1, ...processes.map(replicaCount));
   const pauseMs = Math.min(Math.ceil(mostGroups / GROUPS_PER_PAUSE) * PAUSE_MS, MAX_PAUSE_MS);
-  // A change of these starts the check anew. They must change rarely, unlike the leaders, or a long check would never end.
-  const health = processes.map(({ id, groups }) =>
-    groups === undefined ? id : [id, groups.failed > 0, groups.opening > 0],
-  );
-  const { response, problem } = usePolled(diagnose, [health.join(), pauseMs], { pauseMs });
+  const health = healthOf(processes);
+  const { response, problem } = usePolled(diagnose, [health, pauseMs], { pauseMs });
   if (problem !== undefined) return <p class="notice">The groups could not be checked. {problem}</p>;
   if (response === undefined) return null;
+  // The findings would contradict the table of nodes. They stay mounted, so that their open lists stay open.
+  const isOutdated = response.health !== health;
   return (
     <>
-      <Findings findings={response.findings} />
+      {isOutdated && <p class="loading">Checking the groups …</p>}
+      <div hidden={isOutdated}>
+        <Findings findings={response.findings} />
+      </div>
       {response.nextId !== 0n && (
         <p class="hint">
           This covers the groups below {`${response.nextId}`}. <code>raft-node doctor</code> checks all.
@@ -174,7 +185,7 @@ async function diagnose(call: CallOptions): Promise<Diagnosis> {
     nextId = page.nextId;
   }
   const facts = { processes: processes.map((report) => withoutLate(report, late)), groups, directory };
-  return { findings: [...checkGroups(facts), ...checkPlacement(facts)], nextId };
+  return { findings: [...checkGroups(facts), ...checkPlacement(facts)], nextId, health: healthOf(processes) };
 }
 
 interface NodeCountsProps {

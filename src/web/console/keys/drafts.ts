@@ -20,6 +20,9 @@ export interface Draft {
   readonly inDoubt: readonly string[];
 }
 
+/** A link to the Keys page with this query opens the editor for a new key. */
+export const NEW_KEY_QUERY = "?new";
+
 /** The drafts by key. The draft of a new key is stored under the empty string. */
 const drafts = new Map<string, Draft>();
 
@@ -33,7 +36,7 @@ export function draftOf(key: string): Draft | undefined {
 export function keepDraft(key: string, draft: Draft): void {
   drafts.set(key, draft);
   const what = key === "" ? "the unsaved key under New" : `the unsaved edit of ${visibleName(key)}`;
-  holdPage(key, { what, link: linkTo("keys", key) });
+  holdPage(key, { what, link: linkTo("keys", key) + (key === "" ? NEW_KEY_QUERY : "") });
   addEventListener("beforeunload", confirmLeaving);
 }
 

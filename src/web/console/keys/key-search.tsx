@@ -6,7 +6,7 @@ import { count } from "../parts/format.js";
 import { pause } from "../parts/use-polled.js";
 import { linkTo } from "../router.js";
 import { visibleName } from "./key-names.js";
-import { type Found, matches, search } from "./listing.js";
+import { type Found, matches, search, withChanges } from "./listing.js";
 import type { KeysListener } from "./use-changes.js";
 
 const TYPING_MS = 250;
@@ -30,33 +30,35 @@ export function KeySearch({ text, prefixes, selected, version, listeners }: KeyS
     const end = new AbortController();
     const { signal } = end;
     let scanned = NOTHING;
-    // A scan reads the whole store, so deletions are subtracted from its result instead of starting another.
-    const gone = new Set<string>();
+    // A scan reads the whole store, so changes are applied to its result instead of starting another.
+    const changes = new Map<string, boolean>();
+    let hasStoreChanged = false;
     const show = (result: Found) => {
-      scanned = result;
-      setFound({ ...result, keys: result.keys.filter((key) => !gone.has(key)) });
+      const searched = result.isDone && hasStoreChanged ? undefined : result.searched;
+      scanned = withChanges({ ...result, searched }, changes);
+      // A scan that is still running may yet report a key that has been deleted.
+      if (result.isDone) changes.clear();
+      setFound(scanned);
     };
     const listener: KeysListener = ({ keys, deleted, missedUpTo }) => {
       if (missedUpTo !== undefined) setGaps(gaps + 1);
-      const relevant = keys.filter((key) =>
-        scanned.isDone ? scanned.keys.includes(key) : matches(key, text),
-      );
-      for (const key of relevant) {
-        if (deleted.has(key)) gone.add(key);
-        else gone.delete(key);
-      }
-      if (relevant.length > 0) show(scanned);
+      if (keys.length === 0) return;
+      hasStoreChanged = true;
+      for (const key of keys) if (matches(key, text)) changes.set(key, !deleted.has(key));
+      if (scanned !== NOTHING) show(scanned);
     };
     listeners.add(listener);
     const run = async () => {
       const before: Found[] = [];
+      changes.clear();
+      hasStoreChanged = false;
       for (const [at, prefix] of prefixes.entries()) {
         for await (const part of search(prefix, text, signal)) {
           const all = [...before, part];
           setProblem(undefined);
           show({
             keys: all.flatMap(({ keys }) => keys),
-            searched: all.reduce((sum, { searched }) => sum + searched, 0),
+            searched: all.reduce((sum, { searched = 0 }) => sum + searched, 0),
             isDone: part.isDone && at === prefixes.length - 1,
             isCut: all.some(({ isCut }) => isCut),
           });
@@ -71,7 +73,8 @@ export function KeySearch({ text, prefixes, selected, version, listeners }: KeyS
           return;
         } catch (error) {
           if (signal.aborted) return;
-          show(NOTHING);
+          scanned = NOTHING;
+          setFound(NOTHING);
           setProblem(messageOf(error));
           if (!isTransient(error)) return;
         }
@@ -107,7 +110,8 @@ export function KeySearch({ text, prefixes, selected, version, listeners }: KeyS
 
 function describe({ keys, searched, isDone, isCut }: Found): string {
   if (searched === 0 && !isDone) return "Searching …";
-  const found = `${count(keys.length)} ${keys.length === 1 ? "key" : "keys"} found in ${count(searched)}`;
+  const among = searched === undefined ? "" : ` in ${count(searched)}`;
+  const found = `${count(keys.length)} ${keys.length === 1 ? "key" : "keys"} found${among}`;
   if (!isDone) return `${found} …`;
   return isCut ? `${found}. There may be more: type more of the name.` : found;
 }

@@ -2,13 +2,15 @@
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { count } from "../parts/format.js";
-import { linkTo } from "../router.js";
+import { linkTo, useRoute } from "../router.js";
 import type { Rights } from "../session.js";
+import { NEW_KEY_QUERY } from "./drafts.js";
 import { KeyEditor } from "./key-editor.js";
 import { folderOf, outermost, visibleName } from "./key-names.js";
 import { KeySearch } from "./key-search.js";
 import { Branch } from "./key-tree.js";
 import { KeyView } from "./key-view.js";
+import { useLeaderProbe } from "./read-fresh.js";
 import { type Changes, useChanges } from "./use-changes.js";
 import { preview } from "./value-forms.js";
 
@@ -29,6 +31,7 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys }, isDown }:
   const isNew = before !== undefined;
   const roots = prefixes.length === 0 ? [""] : outermost(prefixes);
   const changes = useChanges(roots);
+  useLeaderProbe(roots[0] ?? "");
   const show = (key: string) => {
     setBefore(undefined);
     location.hash = linkTo("keys", key);
@@ -41,6 +44,12 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys }, isDown }:
   useEffect(() => {
     if (selected !== "") setBefore(undefined);
   }, [selected]);
+  const asksForNew = useRoute().query === NEW_KEY_QUERY;
+  useEffect(() => {
+    if (!asksForNew) return;
+    if (writesKeys) setBefore((known) => known ?? "");
+    location.replace(linkTo("keys"));
+  }, [asksForNew]);
   const list = useRef<HTMLElement>(null);
   const opened = useRef("");
   useLayoutEffect(() => {

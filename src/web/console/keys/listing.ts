@@ -2,7 +2,7 @@
 
 import type { KeyValue } from "../../../gen/raftnode/kv_pb.js";
 import { kv } from "../calls.js";
-import { endOf } from "./key-names.js";
+import { endOf, sortsBefore } from "./key-names.js";
 import { readFresh } from "./read-fresh.js";
 
 export type Row = { readonly kind: "folder" | "key"; readonly name: string };
@@ -71,7 +71,8 @@ export async function peek(
 
 export interface Found {
   readonly keys: readonly string[];
-  readonly searched: number;
+  /** How many keys were searched. Undefined if the store has gained or lost keys since. */
+  readonly searched: number | undefined;
   readonly isDone: boolean;
   /** True if the search stopped because it found too many keys. */
   readonly isCut: boolean;
@@ -80,6 +81,21 @@ export interface Found {
 /** Returns whether a key contains the text, ignoring case. */
 export function matches(key: string, text: string): boolean {
   return key.toLowerCase().includes(text.toLowerCase());
+}
+
+/**
+ * Brings the result of a search up to date.
+ * @param changes whether each matching key that was created or deleted exists now
+ */
+export function withChanges(found: Found, changes: ReadonlyMap<string, boolean>): Found {
+  const keys = [...new Set([...found.keys, ...changes.keys()])]
+    .filter((key) => changes.get(key) !== false)
+    .sort((one, other) => (sortsBefore(one, other) ? -1 : 1));
+  return {
+    ...found,
+    keys: keys.slice(0, MAX_FOUND_KEYS),
+    isCut: found.isCut || keys.length > MAX_FOUND_KEYS,
+  };
 }
 
 /** Finds the keys that match the text. Yields its progress after each page. */

@@ -3,7 +3,8 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { useEffect, useState } from "preact/hooks";
 import { ReadConsistency } from "../../../gen/raftnode/common_pb.js";
-import { reasonOf, TIMEOUT_MS } from "../calls.js";
+import { kv, reasonOf, TIMEOUT_MS } from "../calls.js";
+import { pause } from "../parts/use-polled.js";
 
 /** Longer than an election takes. */
 const LEADER_TIMEOUT_MS = 4_000;
@@ -52,4 +53,39 @@ export function useIsStale(): boolean {
     return () => void listeners.delete(setOld);
   }, []);
   return isStaleNow;
+}
+
+/**
+ * Keeps asking for a leader while the displayed keys may be stale, because the page may make no further read of its own. Once one
+ * responds, the node has caught up, and the page's watch and polls show what was missed.
+ * @param prefix is one that the user may read
+ */
+export function useLeaderProbe(prefix: string): void {
+  const isStaleNow = useIsStale();
+  useEffect(() => {
+    if (!isStaleNow) return;
+    const end = new AbortController();
+    const { signal } = end;
+    const range = { range: { case: "prefix", value: prefix } } as const;
+    const isLed = (): Promise<boolean> =>
+      kv
+        .range(
+          { range, limit: 1, keysOnly: true, consistency: ReadConsistency.LINEARIZABLE },
+          { signal, timeoutMs: LEADER_TIMEOUT_MS },
+        )
+        .then(
+          () => true,
+          () => false,
+        );
+    const probe = async () => {
+      while (!signal.aborted) {
+        await pause(signal);
+        if (!(await isLed())) continue;
+        leaderHasResponded();
+        notify(false);
+      }
+    };
+    void probe();
+    return () => end.abort();
+  }, [isStaleNow, prefix]);
 }

@@ -47,17 +47,25 @@ export function LeasesPage({ mayWrite }: { readonly mayWrite: boolean }) {
           onConfirm={(context) => revoke(revoked, context)}
           onClose={() => setRevoked(undefined)}
         >
-          <p>
-            {describeDeletedKeys(revoked)} Its locks pass to the next client in the queue, possibly before the
-            program that held them notices.
-          </p>
+          <p>{describeRevocation(revoked.leaseId, polled)}</p>
         </Dialog>
       )}
     </>
   );
 }
 
-function describeDeletedKeys({ keys }: LeaseInfo): string {
+/** Follows the latest poll, because the lease may gain keys or end while the dialog is open. */
+function describeRevocation(id: bigint, { response, problem }: Polled<LeasesResponse>): string {
+  const current = problem === undefined ? response : undefined;
+  const lease = current?.leases.find(({ leaseId }) => leaseId === id);
+  if (lease === undefined && current?.more === false) return "This lease has already ended.";
+  const locks =
+    "Its locks pass to the next client in the queue, possibly before the program that held them notices.";
+  return `${describeDeletedKeys(lease?.keys)} ${locks}`;
+}
+
+function describeDeletedKeys(keys: number | undefined): string {
+  if (keys === undefined) return "All its keys are deleted immediately.";
   if (keys === 0) return "It has no keys.";
   return keys === 1 ? "Its key is deleted immediately." : `Its ${count(keys)} keys are deleted immediately.`;
 }

@@ -1,6 +1,6 @@
 // Shows the state of a typed machine, one level and one page at a time.
 
-import { useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { ReadStateRequest, ReadStateResponse } from "../../../gen/raftnode/admin_pb.js";
 import { admin, toGroup } from "../calls.js";
 import { count } from "../parts/format.js";
@@ -65,8 +65,15 @@ function Level({ path, linkOf, groupId, starts, setStarts }: LevelProps) {
     if (text !== "") setStarts([...starts, { start: text, search: true }]);
     else if (starts.some((each) => each.search)) setStarts([]);
   };
+  const section = useRef<HTMLElement>(null);
+  // The buttons are below the rows, and the pressed one may be disabled on the new page.
+  const turnPage = (pages: readonly PageStart[]): void => {
+    setStarts(pages);
+    section.current?.focus({ preventScroll: true });
+    section.current?.scrollIntoView({ block: "start" });
+  };
   return (
-    <section class="panel state">
+    <section ref={section} class="panel state" tabIndex={-1}>
       <header>
         <nav aria-label="Path">
           {["State", ...path].map((key, depth) => (
@@ -75,7 +82,7 @@ function Level({ path, linkOf, groupId, starts, setStarts }: LevelProps) {
             </a>
           ))}
         </nav>
-        {isTable.current && <KeySearch initial={start?.search ? start.start : ""} onSearch={search} />}
+        {isTable.current && <KeySearch start={start} onSearch={search} />}
         <button type="button" onClick={() => setReloads(reloads + 1)}>
           Reload
         </button>
@@ -91,13 +98,13 @@ function Level({ path, linkOf, groupId, starts, setStarts }: LevelProps) {
       {page !== undefined && <Contents page={page} linkOf={(key) => linkOf([...path, key])} />}
       <footer>
         <span class="hint">{page && `This node's replica at index ${count(page.appliedIndex)}`}</span>
-        <button type="button" disabled={starts.length === 0} onClick={() => setStarts(starts.slice(0, -1))}>
+        <button type="button" disabled={starts.length === 0} onClick={() => turnPage(starts.slice(0, -1))}>
           Previous
         </button>
         <button
           type="button"
           disabled={next === ""}
-          onClick={() => setStarts([...starts, { start: next, search: false }])}
+          onClick={() => turnPage([...starts, { start: next, search: false }])}
         >
           Next
         </button>
@@ -107,12 +114,14 @@ function Level({ path, linkOf, groupId, starts, setStarts }: LevelProps) {
 }
 
 interface KeySearchProps {
-  readonly initial: string;
+  /** The box shows a key only while the page that was found by it is open. */
+  readonly start: PageStart | undefined;
   readonly onSearch: (key: string) => void;
 }
 
-function KeySearch({ initial, onSearch }: KeySearchProps) {
-  const [text, setText] = useState(initial);
+function KeySearch({ start, onSearch }: KeySearchProps) {
+  const [text, setText] = useState("");
+  useLayoutEffect(() => setText(start?.search ? start.start : ""), [start]);
   const submit = (event: Event): void => {
     event.preventDefault();
     onSearch(text);

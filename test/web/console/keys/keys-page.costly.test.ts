@@ -348,7 +348,7 @@ test("reloading shows the keys that other clients have added or deleted", async 
   await page.press("a/new");
   await page.press("Delete");
   await page.press("Delete", "dialog");
-  await page.says("1 key found in 1");
+  await page.says("1 key found");
 });
 
 test("a search does not present old results as complete, and resumes after an outage", async () => {
