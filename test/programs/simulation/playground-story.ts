@@ -154,7 +154,7 @@ class StoryWriter {
         this.#do(`transfer ${id} to=${input.peer}`);
         return;
       case "unreachable":
-        this.#do(`unreachable ${id} peer=${input.peer}`);
+        if (this.#stage.knows(input.peer)) this.#do(`unreachable ${id} peer=${input.peer}`);
     }
   }
 

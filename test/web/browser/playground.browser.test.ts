@@ -175,6 +175,62 @@ describe.runIf(hasBrowser)("the playground", () => {
     }
   });
 
+  test("a second split replaces the first, so that its majority elects a leader", async () => {
+    const page = await open(`${url}#story=split-network`);
+    await page.getByLabel("Step", { exact: true }).fill("26");
+    await page.getByRole("button", { name: "Split the network" }).click();
+    await page.getByRole("checkbox", { name: "3" }).check();
+    await page.getByRole("button", { name: "Split", exact: true }).click();
+    await page.getByText("nodes 1, 2 and 3 on one side, the rest on the other").waitFor();
+    await page.getByLabel("Value to write").fill("three");
+    await page.getByRole("button", { name: "Write" }).click();
+    await runUntil(page, "Entry 4 is committed");
+    expect(await page.getByTitle(/: three, committed/).count()).toBeGreaterThan(0);
+  });
+
+  test("lists no outdated output of an edited story, and shows comments at the end of a line and of the file", async () => {
+    const page = await open(url);
+    const saved = await readFile(new URL("../../raft/scenarios/split-network.txt", import.meta.url), "utf8");
+    const edited = saved.replace("propose 5 kept", "propose 5 mine # It is my value.");
+    await openFile(page, `${edited}5 crash\n\n# That is all.\n`);
+    expect(await page.locator(".skipped pre").textContent()).toMatch(/^lesson.txt:\d+: 5 crash$/);
+    const step = page.getByLabel("Step", { exact: true });
+    await step.fill("50");
+    await page.locator(".intro").getByText("It is my value.").waitFor();
+    await page.getByText("A client asks node 5 to write “mine”.").waitFor();
+    await step.press("End");
+    await page.locator(".intro").getByText("That is all.").waitFor();
+  });
+
+  test("says when a command has no effect or concerns one node, and refuses an unknown peer", async () => {
+    const page = await open(url);
+    const led = "cluster 1 2 3\nautomatic\ncampaign 1\nstabilize\n";
+    await openFile(page, `${led}partition 1 2 3\nstatus 1\nforget-leader 1\n`);
+    await page.getByLabel("Step", { exact: true }).press("End");
+    await page.getByText("All nodes are on one side, so this cuts no link.").waitFor();
+    await page.getByText("This is the state of node 1.").waitFor();
+    await page.getByText("Node 1 is the leader itself, so it has none to forget.").waitFor();
+    await openFile(page, `${led}unreachable 1 peer=9\n`);
+    expect(await page.getByRole("alert").textContent()).toBe("Error: lesson.txt:5: there is no node 9.");
+  });
+
+  test("moves the focus to the actions when the focused button goes away", async () => {
+    const page = await open(`${url}#story=election`);
+    const focusedActions = page.locator("section.actions:focus");
+    for (let step = 0; step < 2; step += 1) await page.getByLabel("One step forward").click();
+    await page.getByRole("button", { name: /^From node 1 to node 3/ }).press("Enter");
+    await page.getByRole("button", { name: "Drop", exact: true }).press("Enter");
+    await focusedActions.waitFor();
+    await page.getByRole("button", { name: /^From node 1 to node 2/ }).press("Enter");
+    await page.keyboard.press("l");
+    await focusedActions.waitFor();
+    await node(page, 2).press("Enter");
+    await page.getByRole("button", { name: "Cut its power" }).press("Enter");
+    await focusedActions.waitFor();
+    await page.keyboard.press("Tab");
+    expect(await page.locator(":focus").textContent()).toBe("Restart it");
+  });
+
   test("shows an error within a low window", async () => {
     const page = await open(url, { viewport: { width: 1_280, height: 650 } });
     await openFile(page, "campain 1\n");

@@ -1,5 +1,6 @@
 // The manual actions for the selected message or node, or for the whole cluster if nothing is selected.
 
+import type { Ref } from "preact";
 import { useState } from "preact/hooks";
 import type { NodeId } from "../../../raft/core/index.js";
 import { nameOf } from "../narration/messages.js";
@@ -10,11 +11,11 @@ import type { Playground } from "./controller.js";
 import { roleWords } from "./nodes.js";
 
 /** A word that a story's command keeps as it is. */
-const WORD = /^(?!=)[^\s()\\]+$/;
+const WORD = /^(?!=|#(?!\d))[^\s()\\]+$/;
 const UNWRITABLE =
-  "a value cannot contain parentheses, backslashes, repeated spaces, or a word that begins with =";
+  "a value cannot contain parentheses, backslashes, repeated spaces, or a word that begins with =, or with # and no digit";
 
-export function Actions({ playground }: { playground: Playground }) {
+export function Actions({ playground, section }: { playground: Playground; section: Ref<HTMLElement> }) {
   const { choice, view } = playground;
   const flight =
     choice?.kind === "message" ? view.flights.find(({ number }) => number === choice.number) : undefined;
@@ -26,7 +27,7 @@ export function Actions({ playground }: { playground: Playground }) {
       <NodeActions playground={playground} node={node} />
     ) : undefined;
   return (
-    <section class="actions" aria-label="What you can do">
+    <section ref={section} class="actions" aria-label="What you can do" tabIndex={-1}>
       {chosen ?? <GroupActions playground={playground} />}
     </section>
   );
@@ -92,7 +93,8 @@ function GroupActions({ playground }: { playground: Playground }) {
           ids={ids}
           split={(side) => {
             setSplitting(false);
-            playground.do(`partition ${side.join(" ")}`);
+            // Partitions add up, but the user has chosen exactly two sides.
+            playground.do(...(isBroken ? ["heal"] : []), `partition ${side.join(" ")}`);
           }}
         />
       )}

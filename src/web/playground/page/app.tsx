@@ -6,13 +6,14 @@ import { Actions } from "./actions.js";
 import { type Playground, SPEEDS } from "./controller.js";
 import { Drawing } from "./drawing.js";
 import { EventLog, SafetyProperties } from "./event-log.js";
-import { useChanges } from "./hooks.js";
+import { useChanges, useFocusFallback } from "./hooks.js";
 import { GoBack, LibraryDialog } from "./library-dialog.js";
 import { Logs } from "./logs.js";
 import { ShareDialog } from "./share-dialog.js";
 
 export function App({ playground }: { playground: Playground }) {
   useChanges(playground);
+  const actions = useFocusFallback<HTMLElement>();
   const [dialog, setDialog] = useState<"library" | "share">();
   useEffect(() => {
     // Keyboard shortcuts are off while a dialog is open.
@@ -62,7 +63,7 @@ export function App({ playground }: { playground: Playground }) {
           {skipped.length > 0 && (
             <details class="skipped" open>
               <summary>
-                These lines were skipped. They look like output, but the story does not print them.
+                These lines were skipped. They begin like output, but are neither output nor commands.
               </summary>
               <pre>{skipped.join("\n")}</pre>
             </details>
@@ -71,7 +72,7 @@ export function App({ playground }: { playground: Playground }) {
         <div class="left">
           <Drawing playground={playground} />
           <Timeline playground={playground} />
-          <Actions playground={playground} />
+          <Actions playground={playground} section={actions} />
         </div>
         <div class="right">
           <EventLog playground={playground} />

@@ -46,7 +46,7 @@ export class Playground {
   #listeners = new Set<() => void>();
   /** The title of the current story. Undefined if the user created the cluster. */
   title: string | undefined;
-  /** The lines of the story's file that were neither played nor printed, each with its location. */
+  /** The lines of the story's file that are neither commands nor output, each with its location. */
   skipped: readonly string[] = [];
   /** Most recent first. */
   recent: readonly RecentStory[] = [];

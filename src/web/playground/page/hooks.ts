@@ -1,7 +1,7 @@
 // Hooks and browser helpers that several components share.
 
 import type { RefObject } from "preact";
-import { useEffect, useReducer, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useReducer, useRef, useState } from "preact/hooks";
 import type { Playground } from "./controller.js";
 
 /** Re-renders the component after every change. */
@@ -19,6 +19,17 @@ export function useWidth(element: RefObject<Element | null>): number {
     return () => observer.disconnect();
   }, [element]);
   return width;
+}
+
+/** Returns a ref for the element that takes the focus when a render removes or disables the focused one. */
+export function useFocusFallback<E extends HTMLElement>(): RefObject<E | null> {
+  const fallback = useRef<E>(null);
+  const focused = document.activeElement;
+  useLayoutEffect(() => {
+    if (focused === null || (focused.isConnected && !focused.matches(":disabled"))) return;
+    fallback.current?.focus({ preventScroll: true });
+  });
+  return fallback;
 }
 
 export function isMotionReduced(): boolean {

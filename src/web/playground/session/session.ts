@@ -80,7 +80,7 @@ export class Session {
     let output: string;
     try {
       const current = parseCommand(command);
-      this.#narrator.begin(current);
+      this.#narrator.begin(current, this.#stage);
       output = runVerb(this.#stage, current);
     } catch (error) {
       // The command may have been partly applied.

@@ -11,14 +11,12 @@ import {
   parseCommand,
   writtenArg,
 } from "./cases.js";
-import { Stage } from "./stage.js";
-import { isOutput, SEPARATOR, transcribe } from "./transcript.js";
-import { runVerb } from "./verbs.js";
+import { isOutput, looksLikeOutput, SEPARATOR, splitComment, transcribe } from "./transcript.js";
 
 export interface Line {
   /** The command as written in a story. */
   readonly command: string;
-  /** The author's comment before the command. */
+  /** The author's comment on the command. */
   readonly comment: string;
   /** The source location, such as `story.txt:7`. Undefined if the user ran the command in the page. */
   readonly place?: string | undefined;
@@ -34,30 +32,28 @@ interface Written extends Pick<DatadrivenCase, "command" | "args" | "comment" | 
  * @throws DatadrivenSyntaxError if the text is not a story
  */
 export function readStory(text: string, name: string): Line[] {
-  const written = parseCommands(text, name);
-  if (written.length === 0) throw new DatadrivenSyntaxError(`${name} has no commands`);
-  return written.flatMap((current) => linesOf(current, `${name}:${current.line}`));
+  const { commands, closingComment } = parseCommands(text, name);
+  const lines = commands.flatMap((current) => linesOf(current, `${name}:${current.line}`));
+  const last = lines.at(-1);
+  if (last === undefined) throw new DatadrivenSyntaxError(`${name} has no commands`);
+  // A comment is shown once its step has been played, so the last step can take the one that follows it.
+  const comment = [last.comment, closingComment].filter((part) => part !== "").join("\n");
+  return lines.with(-1, { ...last, comment });
 }
 
 /**
- * Returns the lines that look like output, but that their command does not print, each with its location. They were added by
- * hand, or an edit has outdated them. The story must be one that can be played.
+ * Returns the lines that begin like output, but that no command prints, each with its location. Output that an edit has outdated
+ * is not among them, because a mistake would hide in it.
  */
 export function skippedLines(text: string, name: string): string[] {
-  const commands = parseCommands(text, name);
-  if (commands.every(({ recorded }) => recorded.length === 0)) return [];
-  const stage = new Stage();
-  return commands.flatMap((current) => {
-    const output = runVerb(stage, current).split("\n");
-    const printed = new Set(output.map((line) => line.trim()));
-    return current.recorded
-      .filter(({ words }) => !printed.has(words))
-      .map(({ words, line }) => `${name}:${line}: ${words}`);
-  });
+  return parseCommands(text, name)
+    .commands.flatMap(({ recorded }) => recorded)
+    .filter(({ words }) => !isOutput(words))
+    .map(({ words, line }) => `${name}:${line}: ${words}`);
 }
 
 /** Output lies between a separator and the next empty line. Even there, a line that does not look like output is a command. */
-function parseCommands(text: string, name: string): readonly Written[] {
+function parseCommands(text: string, name: string): { commands: readonly Written[]; closingComment: string } {
   const commands: Written[] = [];
   const lines = text.split(/\r?\n/).entries();
   const isTranscript = /^----\s*$/m.test(text);
@@ -69,15 +65,18 @@ function parseCommands(text: string, name: string): readonly Written[] {
     if (words === "") recorded = undefined;
     else if (words === SEPARATOR) recorded = commands.at(-1)?.recorded;
     else if (words.startsWith("#")) comment.push(words.slice(1).trim());
-    else if (recorded !== undefined && isOutput(words)) recorded.push({ words, line });
+    else if (recorded !== undefined && looksLikeOutput(words)) recorded.push({ words, line });
     else {
-      const whole = isTranscript ? continued(words, () => lines.next().value?.[1]) : words;
+      const [whole, atEnd] = splitComment(
+        isTranscript ? continued(words, () => lines.next().value?.[1]) : words,
+      );
+      if (atEnd !== "") comment.push(atEnd);
       const command = parseCommand(whole, `${name}:${line}`);
       commands.push({ ...command, comment: comment.join("\n"), line, recorded: [] });
       comment = [];
     }
   }
-  return commands;
+  return { commands, closingComment: comment.join("\n") };
 }
 
 function linesOf({ command, args, comment }: Written, place: string): Line[] {

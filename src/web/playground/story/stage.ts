@@ -115,6 +115,14 @@ export class Stage {
     return machine;
   }
 
+  /** Whether the node exists, or is a member that was added but never started. */
+  knows(id: NodeId): boolean {
+    const isMember = this.machines.some(
+      (machine) => machine.isUp && machine.node.raft.tracker.ids().includes(id),
+    );
+    return isMember || this.#machines.has(id);
+  }
+
   node(id: NodeId): RawNode {
     return this.machine(id).node;
   }
@@ -254,7 +262,7 @@ export class Stage {
   }
 
   /**
-   * Partitions these nodes from all others, in both directions.
+   * Partitions these nodes from all others, in both directions. Earlier partitions remain.
    * @throws if one of the nodes does not exist
    */
   cut(ids: readonly NodeId[]): void {

@@ -10,14 +10,37 @@ export const SEPARATOR = "----";
 const OUTPUT =
   /^(\d|dropped: |appended at |nothing to |voters=|Ready \d|soft state: |send (now|when durable): |store (\[|term=|snapshot)|read "|apply \[)/;
 
-/** Returns whether a command can print this line, which is given without its indentation. */
-export function isOutput(line: string): boolean {
+/** What follows the id of a node in a line of output. See `render.ts`. */
+const AFTER_ID = new RegExp(
+  `^\\d+(${[
+    "→\\d+ Msg",
+    ": (down$|\\(no entries\\)$|\\d+/\\d+ |[\\w-]+ (term|matched)=)",
+    " (follows|asks for|campaigns in|leads term|does not campaign|ALARM|commits up to|drops a proposal|is now in)\\b",
+    " (grants|refuses|sends) \\d+ (its|the) ",
+    " (ignores (Msg|the)|has (heard|nothing)|empties the|takes over|transfers leadership|gives up)",
+  ].join("|")})`,
+);
+
+/** Returns whether a line, which is given without its indentation, begins like output. */
+export function looksLikeOutput(line: string): boolean {
   return line === "ok" || OUTPUT.test(line);
+}
+
+/** Returns whether some story can print this line. One that only begins with a number may be a mistyped command, such as `5 crash`. */
+export function isOutput(line: string): boolean {
+  return /^\d/.test(line) ? AFTER_ID.test(line) : looksLikeOutput(line);
+}
+
+/** Splits a command from the comment at the end of its line, which begins at a word with a leading `#`. A word such as `#8` is data. */
+export function splitComment(line: string): [command: string, comment: string] {
+  const at = line.trimStart().startsWith("#") ? -1 : line.search(/\s#(?!\d)/);
+  return at < 0 ? [line, ""] : [line.slice(0, at).trimEnd(), line.slice(at + 2).trim()];
 }
 
 /** @throws DatadrivenSyntaxError if the text is not a transcript */
 function parseTranscript(text: string, name: string): readonly DatadrivenCase[] {
-  const cases = parseCases(text, name);
+  const withoutComments = text.split(/\r?\n/).map((line) => splitComment(line)[0]);
+  const cases = parseCases(withoutComments.join("\n"), name);
   for (const { command, input, line } of cases) {
     // Story commands take no input, so any input is really the next command, after a missing separator.
     if (input.trim() === "") continue;

@@ -95,6 +95,8 @@ const VERBS: Readonly<Record<string, Verb>> = {
   "forget-leader": (stage, command) => stage.act(command.node, (node) => node.forgetLeader()),
   unreachable: (stage, command) => {
     const peer = command.required("peer");
+    if (!stage.knows(peer)) throw new Error(`there is no node ${peer}`);
+    if (peer === command.node) throw new Error("peer must be another node");
     stage.act(command.node, (node) => node.reportUnreachable(peer));
   },
   /** Shows a Ready and processes it completely. */

@@ -37,6 +37,19 @@ describe("actions on nodes", () => {
       [...led(), "partition 1 2"],
       "The network is partitioned: nodes 1 and 2 on one side, the rest on the other.",
     ],
+    [[...led(), "partition 1 2 3"], "All nodes are on one side, so this cuts no link."],
+    [
+      ["cluster 1 2 3 4 5", "partition 1 2", "partition 1 2 3"],
+      "The earlier partition remains, so the network has 3 parts: nodes 1 and 2; node 3; nodes 4 and 5.",
+    ],
+    [[...led(), "crash 2", "crash 2"], "Node 2 is already without power."],
+    [[...led(), "process-ready 2"], "Node 2 has nothing to do."],
+    [[...led(), "forget-leader 1"], "Node 1 is the leader itself, so it has none to forget."],
+    [[...START, "forget-leader 2"], "Node 2 has no leader to forget."],
+    [
+      [...led("reads=lease"), "forget-leader 2"],
+      "Node 2 is told that its leader is gone, but ignores that, because the leader may still hold a lease.",
+    ],
     [[...led(), "heal"], "The network is healed."],
     [
       [...led(), "compact 1 up-to=2"],
@@ -71,6 +84,10 @@ describe("inspection commands", () => {
     [[...led(), "log"], "These are the logs."],
     [[...led(), "status"], "This is the state of every node."],
     [[...led(), "progress 1"], "This is what node 1 knows about the other nodes' logs."],
+    [[...led(), "log 1"], "This is the log of node 1."],
+    [[...led(), "log 1 2"], "These are the logs of nodes 1 and 2."],
+    [[...led(), "status 1"], "This is the state of node 1."],
+    [[...led(), "progress 2"], "Node 2 does not lead, so it knows nothing about the other nodes' logs."],
     [[...led(), "membership 1"], "These are the members that node 1 knows."],
   );
 });

@@ -3,6 +3,7 @@
 import { expect, test } from "vitest";
 import { CommandRefused, Session } from "../../../../src/web/playground/session/session.js";
 import { randomIntOf } from "../../../../src/web/playground/story/arguments.js";
+import { skippedLines, writeTranscript } from "../../../../src/web/playground/story/lines.js";
 import { selectorOf } from "../../../../src/web/playground/story/wire.js";
 
 const STEPS = 150;
@@ -62,5 +63,6 @@ test.each([1, 34, 84])("random actions are safe and replayable (seed %i)", (seed
   }
   expect([...refusals].filter((why) => !/is down|already exists/.test(why))).toEqual([]);
   expect(session.steps.flatMap(({ violations }) => violations)).toEqual([]);
+  expect(skippedLines(writeTranscript(session.steps), "saved")).toEqual([]);
   expect(Session.of(session.steps).steps).toEqual(session.steps);
 });

@@ -108,7 +108,7 @@ describe("hand-written stories", () => {
     expect(readStory("cluster 1\npropose 1 a\\\nrun", "by hand")).toHaveLength(3);
   });
 
-  test.each(["1 crash", "1. crash 1", "nothing to do", "1 leads term 9", "store [a]"])(
+  test.each(["1 crash", "1. crash 1", "1: crash", "1 campaign", "1 drop"])(
     "a line that only looks like output is named: %s",
     (added) => {
       const text = `cluster 1\n----\nok\n${added}\ncrash 1\n`;
@@ -120,7 +120,17 @@ describe("hand-written stories", () => {
   test("a saved story still plays after an edit that outdates its output", () => {
     const edited = transcribe("cluster 1 2\n----\n\nlog 1\n----\n", "saved").replace("log 1", "log 2");
     expect(Session.of(readStory(edited, "by hand")).steps).toHaveLength(2);
-    expect(skippedLines(edited, "by hand")).toEqual(["by hand:7: 1: (no entries)"]);
+    expect(skippedLines(edited, "by hand")).toEqual([]);
+  });
+
+  test("a comment may end a line, or follow the last command", () => {
+    const text = "cluster 1\n# Before.\npropose 1 a#b # Why (not)?\nrun ticks=2\n# The end.\n";
+    expect(readStory(text, "by hand").slice(1)).toMatchObject([
+      { command: "propose 1 a#b", comment: "Before.\nWhy (not)?" },
+      { command: "run", comment: "" },
+      { command: "run", comment: "The end." },
+    ]);
+    expect(transcribe("cluster 1 # Alone.\n----\n", "by hand")).toBe("cluster 1 # Alone.\n----\nok\n");
   });
 
   test("commands can be indented, and lines can end in CRLF", () => {

@@ -120,6 +120,8 @@ describe("refused commands", () => {
     ["compact 1 up-to=9", "node 1 has only applied entries up to 2"],
     ["isolate 9", "there is no node 9"],
     ["partition 2 9", "there is no node 9"],
+    ["unreachable 1 peer=9", "there is no node 9"],
+    ["unreachable 1 peer=1", "peer must be another node"],
     ["deliver 9", "there is no node 9"],
     ["drop 1 from=9", "there is no node 9"],
     ["hold nth=0", "nth must be at least 1"],
