@@ -3,6 +3,7 @@
 import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { RingMap } from "../../src/util/ring-map.js";
+import { collectGarbage } from "../support/garbage.js";
 import { propertyRuns } from "../support/property.js";
 
 it("behaves like a Map", async () => {
@@ -28,4 +29,17 @@ it("behaves like a Map", async () => {
     }),
     propertyRuns(200),
   );
+});
+
+it("gives back the memory of a burst once it is empty", () => {
+  const burst = 4_096;
+  const rings = Array.from({ length: 200 }, () => new RingMap<boolean>(burst));
+  collectGarbage();
+  const before = process.memoryUsage().heapUsed;
+  for (const ring of rings) {
+    for (let key = 0; key < burst; key += 1) ring.set(key, true);
+    for (let key = 0; key < burst; key += 1) ring.delete(key);
+  }
+  collectGarbage();
+  expect((process.memoryUsage().heapUsed - before) / rings.length).toBeLessThan(6 * burst);
 });
