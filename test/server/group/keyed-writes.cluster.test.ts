@@ -6,7 +6,7 @@ import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../../src/admin/backup/backups.js";
 import { RaftClientService } from "../../../src/gen/raftnode/client_pb.js";
-import { clientRoutes } from "../../../src/index.js";
+import { clientRoutes, MemoryStateMachine } from "../../../src/index.js";
 import { newHardState, newNormalEntry } from "../../../src/raft/core/messages.js";
 import { bootstrapRecord } from "../../../src/raft/runtime/bootstrap/initialize.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
@@ -38,6 +38,26 @@ test("every node answers a retry with the first result, by write and by RaftClie
     expect(await node.read(({ list }) => list)).toEqual(["a"]);
     expect(node.metrics().node).toMatchObject({ receipts: 1, keptResults: 1 });
   }
+});
+
+test("forwarded retries with a large result wait for memory, and no call is cancelled for it", async () => {
+  const members = await addressesFor(2);
+  const large = Buffer.alloc(1024 * 1024);
+  const warnings: string[] = [];
+  const options = {
+    ...quickOptions(members),
+    logger: { ...SILENT, warn: (_: object, message: string) => void warnings.push(message) },
+    stateMachine: () => new MemoryStateMachine({ apply: () => large, snapshot: () => "", restore() {} }),
+    transportLimits: { maxCallMemoryBytes: 32 * large.length },
+  };
+  for (const node of await Promise.all(members.map((at) => startNode(at, options)))) {
+    await node.write("a", KEY);
+    const retries = Array.from({ length: 70 }, () =>
+      node.write("a", KEY).then(({ result }) => result.length),
+    );
+    expect(new Set(await Promise.all(retries))).toEqual(new Set([large.length]));
+  }
+  expect(warnings.filter((message) => message.includes("too much memory"))).toEqual([]);
 });
 
 test.each(["in memory", "on disk"])(

@@ -12,6 +12,13 @@ interface Shared {
   readonly checksum: number;
 }
 
+const SHARED = new WeakSet<Uint8Array>();
+
+/** Whether a call that holds this result takes no memory of its own for it. */
+export function isSharedResult(result: Uint8Array): boolean {
+  return SHARED.has(result);
+}
+
 export class SharedResults {
   readonly #shared = new Map<number, Shared>();
   readonly #unused = new FinalizationRegistry<number>((index) => {
@@ -30,6 +37,7 @@ export class SharedResults {
     if (result.length < MIN_SHARED_BYTES) return result;
     this.#shared.set(index, { result: new WeakRef(result), checksum: crc32(result) });
     this.#unused.register(result, index);
+    SHARED.add(result);
     return result;
   }
 }
