@@ -22,6 +22,8 @@ const BUDGETS = {
   reads: { minMs: 2, sliceMs: 5 },
   /** Large responses, and the store's watches. */
   responses: { minMs: 5, sliceMs: 5 },
+  /** Calls that a follower forwards on streams of their own. */
+  forwards: { minMs: 5, sliceMs: 10 },
   feeds: { minMs: 1, sliceMs: 10 },
   /** Snapshots, comparisons, migrations and cleaning. */
   background: { minMs: 1, sliceMs: 5 },

@@ -18,6 +18,7 @@ import type { ReadIndexOptions } from "../runtime/requests/reads.js";
 import { quarantined, stateLost } from "../runtime/requests/request-errors.js";
 import type { NodeEvents } from "../runtime/status/events.js";
 import { LeaderError, ServiceError, ShuttingDown } from "./errors.js";
+import { ForwardPacer } from "./forward-pacer.js";
 import { type CallBudgetLimits, DEFAULT_CALL_BUDGET, type RoutedRequest } from "./request.js";
 import { Retrier, type RetrierOptions } from "./retrier.js";
 
@@ -67,6 +68,8 @@ export interface LeaderRouterOptions extends RetrierOptions {
 /** The two ways to make one attempt of a write. */
 export interface Write<T> {
   readonly mayForward: boolean;
+  /** Whether `there` opens a stream, which costs so much that a burst must be spread over several turns. Default false. */
+  readonly opensStream?: boolean | undefined;
   here(): Promise<T>;
   there(address: string): Promise<T>;
 }
@@ -90,6 +93,7 @@ export class LeaderRouter {
   readonly #node: RoutedNode;
   readonly #formerLeaderTimeout: FormerLeaderTimeout;
   readonly #readLane: Lane;
+  readonly #pacer: ForwardPacer;
   #lastUsedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: LeaderRouterOptions) {
@@ -102,6 +106,7 @@ export class LeaderRouter {
     this.forwards = options.forwarding !== "refuse";
     this.#node = options.node;
     this.#readLane = Lane.of(options.clock, "reads");
+    this.#pacer = new ForwardPacer(options.clock);
     this.#formerLeaderTimeout = new FormerLeaderTimeout(options.node, options.clock);
   }
 
@@ -112,7 +117,11 @@ export class LeaderRouter {
   /** Runs a write on the leader. One that may not be forwarded gets a single attempt, so that its caller can go elsewhere. */
   write<T>(request: RoutedRequest, write: Write<T>): Promise<T> {
     request.mayRetry = write.mayForward;
-    return this.retrier.run(request, () => this.attempt(request, write));
+    const attempt = (): Promise<T> => this.attempt(request, write);
+    if (write.opensStream !== true || !write.mayForward) return this.retrier.run(request, attempt);
+    return this.retrier.run(request, () =>
+      this.#node.isLeader ? attempt() : this.#pacer.run(request, attempt),
+    );
   }
 
   /** Makes one attempt of a write. It may throw synchronously. */
