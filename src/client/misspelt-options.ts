@@ -2,6 +2,7 @@
 // configuration.
 
 import { closestWord } from "../util/suggestion.js";
+import { lettersOf } from "../util/unknown-option.js";
 import { warnOnce } from "./warn-once.js";
 
 const COMMON_OPTIONS = ["endpoints", "clusterId", "deadlineMs", "tls", "token", "group"];
@@ -18,7 +19,7 @@ export function checkSpellingOfOptions(
 ): void {
   for (const given of Object.keys(options)) {
     if (names.includes(given)) continue;
-    const letters = given.toLowerCase().replaceAll(/[-_]/g, "");
+    const letters = lettersOf(given);
     const meant = names.find((name) => closestWord(letters, [name.toLowerCase()]) !== undefined);
     if (meant === undefined || Reflect.get(options, meant) !== undefined) continue;
     if (DESTINATION_OPTIONS.includes(meant))

@@ -21,7 +21,10 @@ export interface MachineGroup<M extends Machine = Machine>
 
 /** The options of one Raft group that runs a typed machine. */
 export interface MachineGroupOptions<M extends Machine = Machine>
-  extends Omit<GroupOptions<TypedStateMachine<M["types"]>>, "stateMachine" | "routes" | "onOpen"> {
+  extends Omit<
+    GroupOptions<TypedStateMachine<M["types"]>>,
+    "stateMachine" | "routes" | "onOpen" | "ownRequestIds"
+  > {
   /** The result of `defineDatabase`, `defineMachine` or `defineDurableMachine`. */
   readonly machine: M;
   /** The commands, queries and tables that other programs may reach with `connectDatabase`. Default: none. */

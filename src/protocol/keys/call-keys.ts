@@ -2,13 +2,23 @@
 // commands, whichever of them have failed or were retried in either run.
 
 import { createHash } from "node:crypto";
+import type { HandlerContext } from "@connectrpc/connect";
 import { CommandRejected } from "../command-rejected.js";
 import type { CommandOptions } from "./command-options.js";
 
 /** The property is a symbol, so that it survives a spread of the options without being an option itself. */
 export const CALL_KEYS = Symbol("call keys");
 
-export type OptionsWithKeys = CommandOptions & { readonly [CALL_KEYS]?: CallKeys };
+export const CALL_ORIGIN = Symbol("call origin");
+
+/** The part of a call's context that names its method and its caller. */
+export type CallOrigin = Pick<HandlerContext, "requestHeader"> &
+  Partial<Pick<HandlerContext, "method" | "values">>;
+
+export type OptionsWithKeys = CommandOptions & {
+  readonly [CALL_KEYS]?: CallKeys;
+  readonly [CALL_ORIGIN]?: CallOrigin;
+};
 
 /** The commands of a run that have the same name and input. */
 interface EqualCommands {
@@ -21,12 +31,27 @@ interface EqualCommands {
 
 export class CallKeys {
   readonly #byRequest = new Map<unknown, EqualCommands>();
+  /** The digest of the command that has used each fingerprint. */
+  #byFingerprint: Map<string, string> | undefined;
 
   /** @param isNeverRetried whether the call's method is not idempotent, so that no transport runs its handler twice */
   constructor(
     readonly clientKey: string,
     readonly isNeverRetried: boolean,
   ) {}
+
+  /**
+   * Returns false if another command of this run has the fingerprint. Only the retry of a command that got no outcome may use it
+   * again, and only the same bytes prove that it is one.
+   */
+  claim(fingerprint: string, command: string): boolean {
+    this.#byFingerprint ??= new Map();
+    const first = this.#byFingerprint.get(fingerprint);
+    if (first !== undefined)
+      return first === command && this.#byRequest.get(fingerprint)?.unresolved.length === 1;
+    this.#byFingerprint.set(fingerprint, command);
+    return true;
+  }
 
   /** @param request is the same for commands with the same name and input */
   async use<T>(request: unknown, send: (key: string) => Promise<T>): Promise<T> {

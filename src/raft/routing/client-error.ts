@@ -43,7 +43,10 @@ export function clientError(
   const cause =
     LACKS_LEADER.has(reason) && leader.leaderId === undefined ? leader.internals?.copyWarning : undefined;
   const message = cause === undefined ? clientMessageOf(error) : `${clientMessageOf(error)}; ${cause}`;
-  return new ConnectError(message, Code[REASONS[reason].code], undefined, [
+  // A stock client sees only the code, and takes `InvalidArgument` for a write that was not applied.
+  const code =
+    factsOf(error)?.condition === "resultNotKept" ? Code.AlreadyExists : Code[REASONS[reason].code];
+  return new ConnectError(message, code, undefined, [
     {
       desc: ErrorDetailSchema,
       value: {

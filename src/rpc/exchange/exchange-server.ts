@@ -1,10 +1,12 @@
 // Serves CallService.Exchange on an HTTP/2 stream, in the binary Connect protocol without compression.
 
 import { Code, ConnectError } from "@connectrpc/connect";
+import { FailureDetail_Kind } from "../../gen/raftnode/common_pb.js";
 import type { Cancel } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import type { Routing } from "../calls/routing.js";
 import type { Connection } from "../connection.js";
+import { errorOfKind } from "../failure-detail.js";
 import { encodeHeaders } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";
@@ -82,8 +84,11 @@ export class ExchangeStream implements StreamReceiver {
       if (beginsStream && !hasMessage) this.#exchange.authenticateEarly(piece.subarray(FRAME_PREFIX_BYTES));
       this.#stream.memory.holdUpload(this.#reader.heldBytes);
     } catch (error) {
-      const code = error instanceof FrameTooLarge ? Code.ResourceExhausted : Code.InvalidArgument;
-      this.#endWith(ConnectError.from(error, code));
+      this.#endWith(
+        error instanceof FrameTooLarge
+          ? errorOfKind(FailureDetail_Kind.REQUEST_TOO_LARGE, error.message)
+          : ConnectError.from(error, Code.InvalidArgument),
+      );
     }
     if (!this.#exchange.hasCapacity) this.#stream.pause();
   }

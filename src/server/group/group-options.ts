@@ -44,6 +44,11 @@ export interface GroupOptions<M extends StateMachine> {
   readonly callBudget?: Partial<CallBudgetLimits> | undefined;
   /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
+  /**
+   * Set it if your commands carry request ids, by which the state machine recognises a retry. The handler of an `IDEMPOTENT` method
+   * may then call `write` without an idempotency key. Default false.
+   */
+  readonly ownRequestIds?: boolean | undefined;
 }
 
 export const GROUP_OPTION_NAMES: readonly string[] = Object.keys({
@@ -62,6 +67,7 @@ export const GROUP_OPTION_NAMES: readonly string[] = Object.keys({
   comparison: true,
   callBudget: true,
   forwarding: true,
+  ownRequestIds: true,
 } satisfies Record<keyof GroupOptions<StateMachine> | "machine" | "expose", true>);
 
 /** Additional options for a process with a single group. */

@@ -5,6 +5,7 @@ import { createClient, createRouterTransport, type Interceptor } from "@connectr
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { RepeatableHandler } from "../../../src/protocol/keys/repeatable-handler.js";
 import { type RaftNodeOptions, SILENT } from "../../../src/raft/runtime/options.js";
 import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { BYTES_BETWEEN_CHECKS } from "../../../src/raft/storage/snapshots/snapshot-file.js";
@@ -189,6 +190,13 @@ const FOUND: {
     "refuse",
     async (opened) =>
       String(await errorOfWrite(opened)).includes("is not the leader") ? "refuse" : "forward",
+  ],
+  ownRequestIds: [
+    true,
+    async ({ open }) => {
+      const write = () => open.group.write("word", { deadlineMs: 50 }).catch(String);
+      return !String(await new RepeatableHandler("Touch").run(write)).includes("IDEMPOTENT");
+    },
   ],
 };
 

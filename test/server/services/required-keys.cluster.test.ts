@@ -3,6 +3,7 @@
 import { setImmediate } from "node:timers/promises";
 import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import {
+  Code,
   type ConnectRouter,
   createClient,
   createRouterTransport,
@@ -21,6 +22,7 @@ import {
   table,
 } from "../../../src/index.js";
 import { isKeyOfOneCall } from "../../../src/protocol/retry-safety.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import { errorOf, serve, transportTo } from "../../support/calls.js";
 import { addressesFor, quickOptions, startCluster, startWords } from "../../support/nodes.js";
 import { Topics } from "./own-service.js";
@@ -152,6 +154,32 @@ test("write honours the key of commandOptions, unless a transport has generated 
   expect(`${(await node.write("e")).result}`).toBe("abcdde");
 });
 
+test("write without a key is refused in an IDEMPOTENT method, and the node logs that once", async () => {
+  const members = await addressesFor(1);
+  const errors: string[] = [];
+  const node = await startWords(members[0], {
+    ...quickOptions(members),
+    logger: { ...SILENT, error: (_, message) => void errors.push(message) },
+    routes: (own) => (router) => {
+      const write = async ({ value }: { value: string }, { signal }: HandlerContext) => {
+        if (value === "late") await setImmediate();
+        return own.write(value, { signal }).then(() => ({}));
+      };
+      router.service(Topics, { create: write, touch: write });
+    },
+  });
+  const client = createClient(Topics, transportTo(node));
+  for (const value of ["early", "late"]) await expect(client.touch({ value })).rejects.toThrow(REMEDY);
+  await client.create({ value: "undeclared" });
+  expect(await node.read(({ text }) => text)).toBe("undeclared");
+  expect(errors).toEqual([expect.stringContaining("ownRequestIds")]);
+});
+
+test("the write of a typed machine refuses the caller's key, also in a method that is never retried", async () => {
+  const { client } = await start((replica, context) => replica.write("bytes", commandOptions(context)));
+  await expect(client.create({}, WITH_KEY)).rejects.toThrow("takes no idempotencyKey");
+});
+
 test("a transport marks its key as short-lived only if the call's deadline is short", async () => {
   const { address } = await serve((router) =>
     router.rpc(Topics.method.touch, (_, { requestHeader }) => ({
@@ -186,7 +214,10 @@ test("a retry whose result is gone has the outcome unknown for every kind of cal
     });
   for (const node of replicas) {
     const error = await errorOf(createClient(Topics, transportTo(node)).touch({}, WITH_KEY));
-    expect(errorDetail(error)?.outcome).toBe(ErrorDetail_Outcome.UNKNOWN);
+    expect([error.code, errorDetail(error)?.outcome]).toEqual([
+      Code.AlreadyExists,
+      ErrorDetail_Outcome.UNKNOWN,
+    ]);
   }
   expect(await replica.queries.counts()).toEqual({ a: 1 });
 });

@@ -12,6 +12,10 @@ export function notLeader(leaderId: NodeId | undefined): RaftNodeError {
   return new RaftNodeError("notLeader", `this node is not the leader; ${leader}`, { leaderHint: leaderId });
 }
 
+export function commandTooLarge(bytes: number, maxBytes: number): RaftNodeError {
+  return new RaftNodeError("tooLarge", `a command may have at most ${maxBytes} bytes, this one has ${bytes}`);
+}
+
 export function nodeStopped(what: string): RaftNodeError {
   return new RaftNodeError("nodeStopped", `the node stopped; ${what}`);
 }

@@ -1,6 +1,8 @@
 // What a caller sees of writes with an idempotency key, in a test cluster. keyed-writes-model.costly.test.ts adds random faults.
 
+import { Code, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
+import { RaftClientService } from "../../../../src/gen/raftnode/client_pb.js";
 import { RuntimeLimitExceeded } from "../../../../src/protocol/apply-errors.js";
 import { errorDetail, NO_LEADER, toConnectError } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
@@ -41,6 +43,31 @@ test.each([{ idempotencyKey: "" }, { idempotencyKey: "k".repeat(256) }, { ...KEY
   },
 );
 
+test.each([
+  ["write", { idempotency_key: "a" }, "idempotencyKey"],
+  ["write", { ...KEY, "Idempotency-Key": "a" }, "idempotencyKey"],
+  ["write", { deadline: 1 }, "deadlineMs"],
+  ["read", { afterIndex: 1n }, "after"],
+  ["read", { consistancy: "serializable" }, "consistency"],
+])("%s refuses the options %o, and names %s", async (method, options, meant) => {
+  await using cluster = await start(ListMachine, 1);
+  const node = cluster.node(1);
+  const call = method === "write" ? node.write("a", Object(options)) : node.read(() => {}, Object(options));
+  await expect(call).rejects.toMatchObject({
+    code: "invalidArgument",
+    message: expect.stringContaining(`rename it to ${meant}`),
+  });
+});
+
+test("write and read take the whole context of a task or a program as their options", async () => {
+  await using cluster = await start(ListMachine, 1);
+  const node = cluster.node(1);
+  const task = await cluster.run(new Promise<object>((resolve) => node.whileLeader(resolve)));
+  const own = { deadlineMs: 1_000, deadline: new Date(), afterWrite() {}, tenant: "acme" };
+  for (const context of [task, own]) await node.write("a", context);
+  for (const context of [task, own]) expect(await node.read(({ list }) => list, context)).toEqual(["a", "a"]);
+});
+
 test("a bare node refuses a key", async () => {
   await using cluster = await start(ListMachine, 1);
   const proposal = cluster.node(1).raft.propose(Buffer.from("a"), Object(KEY));
@@ -75,7 +102,12 @@ test("a retry whose result a crash has taken from the only node is refused, and 
   cluster.crash(1);
   const node = await cluster.restart(1);
   expect(await node.write("a", { idempotencyKey: "early" })).toEqual(early);
-  await expect(node.write("b", KEY)).rejects.toMatchObject({ code: "invalidArgument", outcome: "unknown" });
+  await expect(node.write("b", KEY)).rejects.toMatchObject({ code: "invalidArgument", outcome: "applied" });
+  const client = createClient(
+    RaftClientService,
+    node.transport((router) => router.rpc(RaftClientService.method.write, () => node.write("b", KEY))),
+  );
+  await expect(client.write({})).rejects.toMatchObject({ code: Code.AlreadyExists });
   expect(node.machine.list).toEqual(["a", "b"]);
 });
 
