@@ -59,6 +59,7 @@ const SIMULATED = [
   ["src/server/host/groups/", "src/server/group/open-group.ts", "hosted/environment.ts"],
   ["src/server/host/groups/", "src/server/process/host-folder.ts", "hosted/environment.ts"],
   ["src/server/host/groups/", "src/server/process/listeners.ts", "hosted/environment.ts"],
+  ["src/server/host/groups/", "src/server/host/groups/child-id.ts", "hosted/environment.ts"],
   ["src/server/host/groups/", "node:fs/promises", "hosted/environment.ts"],
   ["src/server/host/groups/", "node:fs", "hosted/environment.ts"],
   ["src/server/", "src/raft/storage/storage-files.ts", "disk/files.ts"],

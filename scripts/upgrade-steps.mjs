@@ -8,7 +8,20 @@ import { join } from "node:path";
  * Each step replaces every `find` in its `paths`.
  * @type {{ step: string, paths: string[], find: string | RegExp, replace: string }[]}
  */
-const STEPS = [];
+const STEPS = [
+  {
+    step: "pass the command's entry to splitGroup",
+    paths: ["docs/reference/groups.md"],
+    find: /(newGroup: bigint \})(\): void \{\n.*\n.*parent: shard.groupId,)/g,
+    replace: "$1, entry: { index: bigint }$2 entry,",
+  },
+  {
+    step: "put no id from newChildId into the command",
+    paths: ["docs/reference/groups.md"],
+    find: ", newGroup: host.newChildId(1)",
+    replace: "",
+  },
+];
 
 /** @throws if a step changes nothing in one of its files, because it is then outdated */
 export function applyUpgradeSteps(folder) {

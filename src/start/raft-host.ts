@@ -3,13 +3,14 @@
 import type { Machine } from "../database/machine.js";
 import type { MachineGroup, MachineGroupOptions } from "../database/server/machine-group.js";
 import type { TypedStateMachine } from "../database/typed-state-machine.js";
-import type { GroupId, NodeId } from "../raft/core/types.js";
+import type { GroupId, LogIndex, NodeId } from "../raft/core/types.js";
 import type { StateMachine } from "../raft/runtime/ports/state-machine.js";
 import type { RaftGroup, RunningProcess } from "../server/embedded-node.js";
 import type { GroupOptions } from "../server/group/group-options.js";
 import type { SnapshotBody } from "../server/group/group-startup.js";
 import type { GroupView } from "../server/host/groups/group-view.js";
 import type { BalanceResult } from "../server/host/groups/leader-balance.js";
+import type { PendingSplit } from "../server/host/groups/split.js";
 import type { HostMetricsView } from "../server/host/monitoring/host-metrics.js";
 import type { CreateGroupOptions, PlacedGroup, PlaceGroupOptions } from "../server/host/place-group.js";
 import { HOST_OPTION_NAMES, type HostOptions } from "../server/process/host-options.js";
@@ -82,8 +83,16 @@ export type MachineHost<M extends Machine = Machine> = RaftHost<
 export interface SplitGroupOptions {
   /** The group whose command is being applied. */
   readonly parent: IdOption;
-  /** The id of the new group, from `newChildId(parent)`. It must be the same on every member, so include it in the command. */
-  readonly child: IdOption;
+  /**
+   * The entry of that command, as `apply` has got it: the `Command`, or the second argument of `MemoryState.apply`. The new group's
+   * id is derived from it.
+   */
+  readonly entry: { readonly index: LogIndex };
+  /**
+   * The id that a command from version 0.15.0 or earlier contains. Pass it as long as a log may hold such a command. Default, and
+   * for 0: the derived id.
+   */
+  readonly child?: IdOption | undefined;
   /** The part of the parent's state that moves, as the body of a snapshot. */
   readonly state: SnapshotBody;
 }
@@ -110,18 +119,13 @@ export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends 
    */
   createGroup(options: CreateGroupOptions): Promise<Group>;
   /**
-   * Creates a group with the voters and learners of `parent`, from inside the parent's `apply`. The command is not acknowledged
-   * before the new group is durable here, even if the promise is not awaited. A state machine that writes to disk must await it
-   * before it deletes the part that moves. If the command is applied again, the new group stays as it is.
-   * @throws RaftNodeError `invalidArgument` outside of the parent's `apply`. If the promise rejects, as for a `child` that is not
-   *   from `newChildId(parent)`, the parent fails here.
+   * Creates a group with the voters and learners of `parent`, from inside the parent's `apply`. It continues at the command's index
+   * and term, and knows the parent's idempotency keys. The command is not acknowledged before the new group is durable here, even if
+   * the promise is not awaited. A state machine that writes to disk must await it before it deletes the part that moves. If the entry
+   * is applied again, the new group stays as it is.
+   * @throws RaftNodeError `invalidArgument` unless the parent is applying `entry`. If the promise rejects, the parent fails here.
    */
-  splitGroup(options: SplitGroupOptions): Promise<void>;
-  /**
-   * Returns an unused id for one split of `parent`. It is random, so it needs no other node. It is at least 2^63, so keep it as a
-   * bigint or a string.
-   */
-  newChildId(parent: IdOption): GroupId;
+  splitGroup(options: SplitGroupOptions): PendingSplit;
   /** Returns a group, or undefined if it is not open in this process. */
   group(id: IdOption): Group | undefined;
   /** Returns the status of all groups in this process, ordered by id. */

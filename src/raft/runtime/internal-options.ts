@@ -1,6 +1,6 @@
 // The options with which this package's server starts a node. They add to the public ones what only a server can supply.
 
-import type { NodeId } from "../core/types.js";
+import type { LogIndex, NodeId, Term } from "../core/types.js";
 import type { ApplyGuard } from "./apply/apply-guard.js";
 import type { RaftNodeOptions } from "./options.js";
 import type { HookedMachine } from "./ports/machine-hooks.js";
@@ -20,6 +20,8 @@ export interface InternalOptions extends RaftNodeOptions {
   readonly memberClocks?: MemberClocks | undefined;
   /** Lets a new group elect its leader as soon as all of its members run, without waiting for ticks. Default false. */
   readonly fastFirstElection?: boolean | undefined;
+  /** Where a group that has just been split off begins, for `fastFirstElection`. Default: at the bootstrap. */
+  readonly beginning?: { readonly index: LogIndex; readonly currentTerm: Term } | undefined;
   /** An empty group elects its first leader only when every voter has responded. */
   readonly formsWithAllVoters?: boolean | undefined;
   /** Returns the ids that the cluster had before `recover` renamed it. */

@@ -4,6 +4,7 @@
 import type { Cancel } from "../../util/clock.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { LogIndex, NodeId } from "../core/types.js";
+import type { ApplyCall } from "./apply/applier.js";
 import type { FormingGuard } from "./bootstrap/forming-guard.js";
 import type { CallOptions } from "./calls/calls.js";
 import type { Comparison } from "./comparison/comparison.js";
@@ -206,9 +207,9 @@ export class NodeInternals {
     );
   }
 
-  /** Whether a call of the state machine's `apply` has begun and not ended. */
-  get isApplying(): boolean {
-    return this.#parts.state.applier.applyStartedMs !== undefined;
+  /** The call of the state machine's `apply` that has begun and not ended, if any. */
+  get applyCall(): ApplyCall | undefined {
+    return this.#parts.state.applier.call;
   }
 
   /**

@@ -2,6 +2,7 @@
 
 import type { GroupId, LogIndex, Term } from "../../raft/core/types.js";
 import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
+import type { SnapshotSink } from "../../raft/runtime/ports/snapshot-store.js";
 import type { StateMachine } from "../../raft/runtime/ports/state-machine.js";
 import type { Cleanup } from "../../util/cleanup.js";
 import type { Logger } from "../../util/logger.js";
@@ -43,7 +44,9 @@ export interface GroupBootstrap {
   readonly isSplit?: boolean | undefined;
   /** The jumps that the parent has yet to make after a recovery. The lost nodes may have used the new group's indexes too. */
   readonly pendingJumps?: number | undefined;
-  /** A `state` from a backup ends with this entry, and its group begins in `currentTerm`. */
+  /** Writes the receipts of idempotency keys that a group inherits from its parent. */
+  readonly writeReceipts?: ((sink: SnapshotSink) => Promise<void>) | undefined;
+  /** A `state` from a backup or a split ends with this entry, and its group begins in `currentTerm`. */
   readonly position?:
     | { readonly index: LogIndex; readonly term: Term; readonly currentTerm: Term }
     | undefined;

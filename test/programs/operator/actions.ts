@@ -5,7 +5,6 @@ import { join } from "node:path";
 import type { Finding } from "../../../src/admin/diagnosis/finding.js";
 import type { GroupId } from "../../../src/raft/core/types.js";
 import { LOG_FILE } from "../../../src/raft/storage/storage-files.js";
-import { newChildId } from "../../../src/server/host/groups/child-id.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { Backups } from "./backups.js";
 import { type Cluster, Violation } from "./cluster.js";
@@ -232,11 +231,8 @@ export class Actions {
     const replicas = this.#ledger.writable();
     if (replicas.length === 0 || this.#cluster.isDatabase) return;
     const parent = this.#random.pick(replicas);
-    this.#lastGroup += 1n;
-    const child = newChildId(parent.groupId, this.#lastGroup);
-    this.#ledger.parents.set(child, parent.groupId);
-    this.operator.note(`split group ${parent.groupId} into ${child}`);
-    await parent.write(`split ${child}`).catch((error: Error) => this.operator.note(`  ${error.message}`));
+    this.operator.note(`split group ${parent.groupId}`);
+    await parent.write("split").catch((error: Error) => this.operator.note(`  ${error.message}`));
   }
 
   async #delete(group: GroupId): Promise<void> {

@@ -27,6 +27,7 @@ export interface ClusterOptions {
 }
 
 export class Cluster implements Surroundings {
+  readonly parents = new Map<GroupId, GroupId>();
   clusterId = "cluster-1";
   readonly isSingleGroup: boolean;
   readonly isDatabase: boolean;

@@ -19,8 +19,6 @@ export class Ledger {
   readonly deleted = new Map<GroupId, readonly Machine[]>();
   /** The groups that a recovery or a restore may have set back to before a split. */
   readonly setBack: GroupId[] = [];
-  /** The parent of each group that a split may have created. */
-  readonly parents = new Map<GroupId, GroupId>();
   /** The words that must not be lost, if they are acknowledged, and whether they are. */
   readonly #words = new Map<string, boolean>();
   #written = 0;
@@ -143,7 +141,7 @@ export class Ledger {
 
   #withAncestors(groups: readonly GroupId[]): Set<GroupId> {
     const all = new Set(groups);
-    for (const group of all) all.add(this.parents.get(group) ?? group);
+    for (const group of all) all.add(this.cluster.parents.get(group) ?? group);
     return all;
   }
 

@@ -2,7 +2,7 @@
 
 import type { MachineGroupOptions } from "../../../src/database/server/machine-group.js";
 import type { GroupId, NodeId } from "../../../src/raft/core/types.js";
-import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
+import { type ApplyContext, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports/state-machine.js";
 import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
@@ -25,6 +25,8 @@ export interface Surroundings {
   /** Whether the groups run a database, which cannot split. */
   readonly isDatabase: boolean;
   loggerOf(id: NodeId): Logger | undefined;
+  /** The parent of each group that a split has created. */
+  readonly parents: Map<GroupId, GroupId>;
   onTraffic(): void;
   onFatal(id: NodeId, error: Error): void;
 }
@@ -97,7 +99,7 @@ export class Machine {
       machine: WORD_DATABASE,
       onOpen: (group) => open(databaseReplica(group)),
     };
-    const shard = (splitOff: (id: GroupId, state: Buffer) => void): GroupOptions<ShardMachine> => ({
+    const shard = (splitOff: (entry: ApplyContext, state: Buffer) => void): GroupOptions<ShardMachine> => ({
       ...TIMING,
       stateMachine: () => new MemoryStateMachine(new Shard(splitOff)),
       onOpen: (group) => open(shardReplica(group)),
@@ -114,7 +116,10 @@ export class Machine {
         ? startRaftHost({ ...options, machine: WORD_DATABASE, group: () => database })
         : startRaftHost<ShardMachine>({
             ...options,
-            group: (parent, host) => shard((child, state) => void host.splitGroup({ parent, child, state })),
+            group: (parent, host) =>
+              shard((entry, state) =>
+                around.parents.set(host.splitGroup({ parent, entry, state }).child, parent),
+              ),
           }));
       running = this.host;
     }

@@ -163,7 +163,7 @@ export class Group {
     if (this.exists) return;
     this.exists = true;
     this.history.count("split");
-    this.#observe({ type: "splitOff", parent });
+    this.#observe({ type: "splitOff", parent, index: state.appliedIndex });
     this.#takeOver(state);
     this.#work();
   }

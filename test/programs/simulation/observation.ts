@@ -18,7 +18,7 @@ export interface Run {
 
 export type Observation =
   /** The group is created by a split. `parent` is the membership of its parent at that command. */
-  | { readonly type: "splitOff"; readonly parent: Membership }
+  | { readonly type: "splitOff"; readonly parent: Membership; readonly index: LogIndex }
   | { readonly type: "started"; readonly run: Run; readonly hardState: HardState }
   /** The node sent a vote for another node, or voted for itself by requesting votes. */
   | { readonly type: "voted"; readonly run: Run; readonly term: Term; readonly candidate: NodeId }

@@ -3,7 +3,7 @@
 
 import { givenId } from "../../core/input/given-id.js";
 import type { RawNode } from "../../core/raw-node.js";
-import type { NodeId } from "../../core/types.js";
+import type { LogIndex, NodeId } from "../../core/types.js";
 import type { InternalOptions } from "../internal-options.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM, memberIds } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
@@ -16,7 +16,17 @@ export class FirstElection {
     private readonly node: RawNode,
     private readonly peers: Pick<Peers, "membership">,
     private readonly preferredLeader: InternalOptions["preferredLeader"],
+    private readonly beginning: NonNullable<InternalOptions["beginning"]> = {
+      index: BOOTSTRAP_INDEX,
+      currentTerm: BOOTSTRAP_TERM,
+    },
   ) {}
+
+  /** Whether this replica, and one whose log ends at this index, have had no entry. */
+  areNew(lastIndex: LogIndex): boolean {
+    const { index } = this.beginning;
+    return lastIndex === index && this.node.raft.log.lastIndex() === index && this.node.snap() === undefined;
+  }
 
   /** All members choose the same voter, so that the vote does not split. */
   get candidate(): NodeId | undefined {
@@ -27,7 +37,7 @@ export class FirstElection {
   /** Records that a peer has this replica's bootstrap id, and that neither has an entry. */
   reportedNew(peer: NodeId): void {
     const { id, term } = this.node.raft;
-    if (id !== this.candidate || term !== BOOTSTRAP_TERM) return;
+    if (id !== this.candidate || term !== this.beginning.currentTerm) return;
     this.#missing ??= new Set(memberIds(this.peers.membership).filter((member) => member !== id));
     if (this.#missing.delete(peer) && this.#missing.size === 0) this.node.campaign();
   }

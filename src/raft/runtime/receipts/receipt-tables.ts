@@ -10,7 +10,7 @@ import {
   MAX_KEPT_RESULT_BYTES,
   MAX_KEPT_RESULTS,
 } from "./key-rules.js";
-import type { Page } from "./page.js";
+import { type Page, PageBuilder } from "./page.js";
 import { PageTable } from "./page-table.js";
 import { SharedResults } from "./shared-results.js";
 import {
@@ -103,9 +103,7 @@ export class ReceiptTables {
     const { table, keys } = this.#tableFor(tag);
     table.add(index, result === "skipped" ? Buffer.concat([tag, SKIPPED]) : tag);
     keys.add(keyWord(tag, 0), index, table.droppedThrough);
-    const maxBytes = MAX_RESULT_SHARE * Math.min(MAX_KEPT_RESULT_BYTES, this.store.budget.maxResultBytes);
-    if (result !== "skipped" && result !== undefined && result.length <= maxBytes)
-      this.results.add(index, result);
+    if (result !== "skipped" && this.#keeps(result)) this.results.add(index, result);
     return Math.max(table.openBytes, this.results.openBytes);
   }
 
@@ -141,6 +139,23 @@ export class ReceiptTables {
     for (const { table } of this.#all) for (const page of table.pages(upTo)) yield [table.id, page];
   }
 
+  /** Lists pages with only this receipt, and does not add it. */
+  *pagesOf(
+    index: number,
+    tag: Uint8Array,
+    result: Uint8Array | undefined,
+    timeMs: number,
+  ): Generator<readonly [table: number, page: Page]> {
+    const values = new Map([[this.#tableFor(tag).table.id, tag]]);
+    if (this.#keeps(result)) values.set(RESULTS, result);
+    for (const [table, value] of values) {
+      const builder = new PageBuilder();
+      builder.add(index, value);
+      const page = builder.toPage(timeMs);
+      if (page !== undefined) yield [table, page];
+    }
+  }
+
   /** Reads the stored pages. Returns the highest index and the latest time in them. */
   *load(): Work<{ readonly last: number; readonly timeMs: number }> {
     const newest = { last: 0, timeMs: 0 };
@@ -166,6 +181,11 @@ export class ReceiptTables {
 
   sealImported(): void {
     for (const { table } of this.#all) table.sealImported();
+  }
+
+  #keeps(result: Uint8Array | undefined): result is Uint8Array {
+    const maxBytes = MAX_RESULT_SHARE * Math.min(MAX_KEPT_RESULT_BYTES, this.store.budget.maxResultBytes);
+    return result !== undefined && result.length <= maxBytes;
   }
 
   #tableFor(tag: Uint8Array): Required<Retained> {

@@ -30,6 +30,12 @@ const MAX_UNWRITTEN_WEIGHT = 4 * 1024 * 1024;
 const EXPIRED_PAGES_PER_STEP = 1_024;
 const MIN_EXPIRY_DELAY_MS = 1_000;
 
+interface UnrecordedCommand {
+  readonly entry: Entry;
+  /** Undefined if it is not known yet. */
+  readonly result: Uint8Array | undefined;
+}
+
 export class Receipts {
   /** Fails the node. Undefined while it does not run, when no timer may be pending. */
   #fail: ((error: unknown) => void) | undefined;
@@ -152,12 +158,19 @@ export class Receipts {
     return this.store.flush();
   }
 
-  /** Writes the receipts up to this index as the beginning of a snapshot. */
-  async export(index: LogIndex, sink: SnapshotSink): Promise<void> {
+  /**
+   * Writes the receipts up to this index as the beginning of a snapshot.
+   * @param unrecorded the commands up to this index whose call of `apply` has not ended, in order
+   */
+  async export(
+    index: LogIndex,
+    sink: SnapshotSink,
+    unrecorded: readonly UnrecordedCommand[] = [],
+  ): Promise<void> {
     this.seal();
     const tables = this.#tables;
     const wasImporting = this.#isImporting;
-    await writeSection(this.#blocks(Number(index)), sink);
+    await writeSection(this.#blocks(Number(index), unrecorded), sink);
     if (wasImporting || tables !== this.#tables)
       throw new StorageError("compacted", "the leader's snapshot has replaced the receipts; try again");
   }
@@ -226,11 +239,24 @@ export class Receipts {
   }
 
   /** A block is the number of a table and a page, whose time counts from the moment of the snapshot. */
-  *#blocks(upTo: number): Generator<Uint8Array> {
-    for (const [table, page] of this.#tables?.pages(upTo) ?? []) {
+  *#blocks(upTo: number, unrecorded: readonly UnrecordedCommand[]): Generator<Uint8Array> {
+    for (const [table, page] of this.#pages(upTo, unrecorded)) {
       const block = Buffer.concat([Buffer.of(table), page.bytes]);
       new Page(block.subarray(1)).timeMs -= this.#nowMs;
       yield block;
+    }
+  }
+
+  *#pages(
+    upTo: number,
+    unrecorded: readonly UnrecordedCommand[],
+  ): Generator<readonly [table: number, page: Page]> {
+    const tables = this.#tables;
+    if (tables === undefined) return;
+    yield* tables.pages(upTo);
+    for (const { entry, result } of unrecorded) {
+      if (isKeyed(entry) && entry.index > this.#through)
+        yield* tables.pagesOf(Number(entry.index), withoutStamp(entry.context), result, this.#nowMs);
     }
   }
 

@@ -173,7 +173,7 @@ function bestOf(answers: readonly Promise<KnownResult>[]): Promise<KnownResult> 
 }
 
 /** A state machine in JavaScript may return anything. These are the values that `write` takes for bytes. */
-function bytesOf(result: unknown): Uint8Array | undefined {
+export function bytesOf(result: unknown): Uint8Array | undefined {
   if (isBytes(result)) return result;
   if (ArrayBuffer.isView(result)) return new Uint8Array(result.buffer, result.byteOffset, result.byteLength);
   if (result instanceof ArrayBuffer) return new Uint8Array(result);

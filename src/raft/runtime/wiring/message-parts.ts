@@ -225,7 +225,7 @@ function createSleep(
 interface BootstrapContext extends Pick<NodeContext, "clock" | "logger"> {
   readonly options: Pick<
     InternalOptions,
-    "id" | "log" | "formsWithAllVoters" | "fastFirstElection" | "preferredLeader"
+    "id" | "log" | "formsWithAllVoters" | "fastFirstElection" | "preferredLeader" | "beginning"
   >;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
   readonly peers: Pick<Peers, "membership" | "hasRemoved">;
@@ -247,7 +247,7 @@ function createBootstrapGuard(
     firstContacts: options.formsWithAllVoters === true ? new FirstContacts(context, parts) : undefined,
     firstElection:
       options.fastFirstElection === true
-        ? new FirstElection(node, peers, options.preferredLeader)
+        ? new FirstElection(node, peers, options.preferredLeader, options.beginning)
         : undefined,
   });
 }

@@ -27,8 +27,13 @@ export class ReplicaRequests {
     private readonly directory: Directory,
   ) {}
 
-  async probe({ group, entries }: Pick<ProbeGroupRequest, "group" | "entries">): Promise<ProbeGroupResponse> {
-    const { logs } = this.host;
+  async probe({
+    group,
+    entries,
+    parent,
+  }: Pick<ProbeGroupRequest, "group" | "entries" | "parent">): Promise<ProbeGroupResponse> {
+    const { logs, splits } = this.host;
+    const lastEarlierSplit = parent === undefined ? undefined : await splits.lastEarlierIndex(parent);
     // Merge first: from now on, this process refuses members that were chosen with an older directory.
     const directory = await this.directory.update({ entries });
     const replica = this.groups.find(group);
@@ -43,6 +48,7 @@ export class ReplicaRequests {
       membership: membership?.voters.length ? membershipMessage(membership) : undefined,
       bootstrapId: (membership ?? logs.tombstoneOf(group))?.bootstrapId ?? NO_BOOTSTRAP_ID,
       hasInitialState: hasInitialState(membership?.bootstrapId ?? NO_BOOTSTRAP_ID),
+      lastEarlierSplit,
     });
   }
 

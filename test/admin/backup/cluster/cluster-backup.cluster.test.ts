@@ -27,7 +27,7 @@ import { type GroupSource, saveGroups } from "../../../../src/admin/backup/clust
 import { GroupState, RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
-import { CHILD, type Process, start, wordsOf } from "../../../server/host/shards.js";
+import { type Process, split, start, wordsOf } from "../../../server/host/shards.js";
 import { transportTo } from "../../../support/calls.js";
 import { addressesFor, startGroup } from "../../../support/nodes.js";
 import { freePorts } from "../../../support/ports.js";
@@ -362,12 +362,12 @@ test("an interrupted backup resumes, and saves a group again if it has changed s
 
   await only.host.group(1)?.write("c");
   expect((await planClusterBackup(access, backup)).saved, "a changed group is saved again").toEqual([]);
-  await only.host.group(1)?.write("split");
+  const child = await split(only);
   // The new group's members no longer show which group is its parent.
   const [, other] = await addressesFor(2);
   const learner = await start(other ?? only.at);
-  await only.host.group(CHILD)?.write("y");
-  await only.host.group(CHILD)?.node.addLearner(learner.at.id, learner.at.address);
+  await only.host.group(child)?.write("y");
+  await only.host.group(child)?.node.addLearner(learner.at.id, learner.at.address);
   await saveClusterBackup(access, backup);
   expect(await restoredWords(backup)).toEqual([["a", "c"], ["b"], ["z", "y"]]);
 });
@@ -400,7 +400,7 @@ test.each(["before", "after"])(
     const saved: bigint[] = [];
     await withGroupSource(access, {}, ({ list, save, wasDeleted }) => {
       const splitting: GroupSource["save"] = async (group, ...rest) => {
-        if (saved.push(group) === (when === "before" ? 1 : 2)) await only.host.group(1)?.write("split");
+        if (saved.push(group) === (when === "before" ? 1 : 2)) await split(only);
         return save(group, ...rest);
       };
       const quiet = { signal: undefined, onPlan: () => {}, onProgress: () => {} };
@@ -414,7 +414,7 @@ test.each(["before", "after"])(
         parallel: 1,
       });
     });
-    expect(saved).toEqual([1n, 5n, 1n, CHILD]);
+    expect(saved).toEqual([1n, 5n, 1n, only.host.groups().at(-1)?.id]);
     expect(await restoredWords(backup)).toEqual([["a"], ["b"], ["z"]]);
   },
 );

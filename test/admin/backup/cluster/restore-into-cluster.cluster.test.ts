@@ -11,7 +11,7 @@ import { RaftHostService } from "../../../../src/gen/raftnode/host_pb.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { crc32 } from "../../../../src/util/checksum.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
-import { CHILD, type Process, start, wordsOf } from "../../../server/host/shards.js";
+import { type Process, split, start, wordsOf } from "../../../server/host/shards.js";
 import { transportTo } from "../../../support/calls.js";
 import { addressesFor, startHost } from "../../../support/nodes.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
@@ -118,13 +118,14 @@ test("a parent that applies its split again leaves the restored group alone", as
   const [at] = await addressesFor(1);
   const only = await start(at);
   const parent = await only.host.createGroup({ id: 1, members: [at] });
-  for (const word of ["a", "z", "split"]) await parent.write(word);
-  await only.host.group(CHILD)?.write("y");
+  for (const word of ["a", "z"]) await parent.write(word);
+  const child = await split(only);
+  await only.host.group(child)?.write("y");
   const file = join(temporaryFolder(), "backup");
-  await saveBackup(only.host.group(CHILD) ?? parent, file);
-  await only.host.deleteGroup(CHILD);
+  await saveBackup(only.host.group(child) ?? parent, file);
+  await only.host.deleteGroup(child);
   await restoreIntoCluster({ endpoints: at.address, deadlineMs: 20_000 }, file, {
-    id: CHILD,
+    id: child,
     restoredBefore: 0,
   });
   await only.host.close();

@@ -40,3 +40,8 @@ export function existsSync(): boolean {
 export function shutdownGraceMs(): number {
   return 0;
 }
+
+/** A simulation has a fixed slot for each group. */
+export function childIdOf(parent: bigint): bigint {
+  return parent + 1n;
+}

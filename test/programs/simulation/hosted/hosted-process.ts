@@ -28,6 +28,12 @@ interface Running {
   readonly unknown: UnknownGroups;
 }
 
+/** All members run this version, and no command contains an id. */
+const NO_EARLIER_SPLITS = {
+  requireNone: async (): Promise<void> => {},
+  repeat: (): Promise<void> => Promise.reject(new Error("the split has an id")),
+};
+
 export class HostedProcess implements Tenant {
   readonly replicas: Replica[] = [];
   process: Process | undefined;
@@ -75,7 +81,7 @@ export class HostedProcess implements Tenant {
 
   split(split: Split): Promise<void> {
     if (this.#running === undefined) return new Promise(() => {});
-    return splitGroup(this.#running.host, this.#running.groups, split);
+    return splitGroup({ ...this.#running, earlier: NO_EARLIER_SPLITS }, split);
   }
 
   /** Builds only the parts of a process that the simulated code uses. */
@@ -96,8 +102,6 @@ export class HostedProcess implements Tenant {
     return Object.create({
       options: { id: this.machine.id, dataDir: this },
       logs,
-      // No id is used twice, so a refusal fails the run.
-      splits: { isRefused: () => false, firstPart: async (_: bigint, __: bigint, digest: string) => digest },
       logger,
       groupLoggers: { of: (id: bigint) => this.replicaOf(id).host.logger() },
       clock: { nowMs: () => scheduler.nowMs },

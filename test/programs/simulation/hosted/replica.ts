@@ -3,13 +3,10 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Tombstone, TombstoneSchema } from "../../../../src/gen/records/raft_pb.js";
+import type { EntryId } from "../../../../src/raft/core/log/raft-log.js";
 import type { ReturningLog } from "../../../../src/raft/runtime/bootstrap/readmission.js";
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
-import {
-  BOOTSTRAP_INDEX,
-  BOOTSTRAP_TERM,
-  isMember,
-} from "../../../../src/raft/runtime/membership/membership.js";
+import { isMember } from "../../../../src/raft/runtime/membership/membership.js";
 import type { Command } from "../../../../src/raft/runtime/ports/state-machine.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { tombstoneFor } from "../../../../src/raft/storage/group-logs.js";
@@ -127,13 +124,16 @@ export class Replica {
   }
 
   /** Returns the work of a state machine that applies this command, if it is a split. The new group gets a copy of one key. */
-  splitBy({ index, data }: Command, parent: KvStateMachine): (() => Promise<void>) | undefined {
+  splitBy({ index, term, data }: Command, parent: KvStateMachine): (() => Promise<void>) | undefined {
     if (Buffer.compare(data, SPLIT_COMMAND) !== 0) return undefined;
     return async () => {
       if (parent.get(SPLIT_KEY) !== undefined) return;
       const id = this.groupId + 1n;
-      const state = await this.#stateWith(index, parent.get("key-0")?.value ?? Buffer.from("nothing"));
-      await this.hosted.split({ parent: this.groupId, id, state });
+      const state = await this.#stateWith(
+        { index, term },
+        parent.get("key-0")?.value ?? Buffer.from("nothing"),
+      );
+      await this.hosted.split({ parent: this.groupId, index, state });
       const child = this.hosted.replicaOf(id);
       const { up } = this.host;
       if (
@@ -150,15 +150,12 @@ export class Replica {
     };
   }
 
-  async #stateWith(index: bigint, value: Uint8Array): Promise<readonly Uint8Array[]> {
+  async #stateWith({ index, term }: EntryId, value: Uint8Array): Promise<readonly Uint8Array[]> {
     const { disk } = this.host;
     const dir = `${this.host.dir}/split`;
     for (const path of disk.stores.keys()) if (path.startsWith(dir)) disk.stores.delete(path);
     const store = await KvStateMachine.open({ dir, flushDelayMs: 0 });
-    await store.apply(
-      [{ index: BOOTSTRAP_INDEX, term: BOOTSTRAP_TERM, data: encodeSet("key-0", value) }],
-      BOOTSTRAP_INDEX,
-    );
+    await store.apply([{ index, term, data: encodeSet("key-0", value) }], index);
     this.world.onSplit(index, store);
     const chunks: Uint8Array[] = [];
     const snapshot = await store.snapshot();
