@@ -14,7 +14,12 @@ import { CHECKSUM_BYTES, rowChecksum, verifiedLength } from "../../raft/storage/
 import { type Pin, StateEnvironment } from "../../raft/storage/state/state-environment.js";
 import { BORROWING_ENCODER, countKeys, keyAt, scanRows } from "../../raft/storage/state/state-table.js";
 import { inconsistentRecord, StorageFault } from "../../raft/storage/storage-fault.js";
-import { isMissing, makeFolderDurable, requireSpaceFor } from "../../raft/storage/storage-files.js";
+import {
+  isMissing,
+  makeFolderDurable,
+  requireSpaceFor,
+  syncFolder,
+} from "../../raft/storage/storage-files.js";
 import { type Bounds, binaryString, type RowKey } from "../../util/rows.js";
 import { systemClock } from "../../util/system-clock.js";
 import { mapInSlices, runInTurns } from "../../util/work.js";
@@ -69,6 +74,8 @@ export class LmdbRecordStore implements RecordStore {
     await removeCopies(dir, INCOMING_PREFIX);
     const path = join(dir, MACHINE_FILE);
     if (isMissing(path)) return LmdbRecordStore.#build(path, undefined, 0n, []);
+    // A process may have been killed after it gave a new file its name.
+    await syncFolder(dir);
     const about = await verifyMachineFile(path);
     return Object.assign(new LmdbRecordStore(path), about);
   }

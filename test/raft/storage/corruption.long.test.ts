@@ -140,8 +140,8 @@ const OPENER = `
   });
   const hardState = { term: 3n, vote: 0n, commit: 400n };
   for await (const file of createInterface({ input: process.stdin })) {
-    const { groups, shared, format } = await loadLogFile(file);
-    const environment = await LogEnvironment.open(file, { format, shared });
+    const { groups, shared, format, metaBytes } = await loadLogFile(file);
+    const environment = await LogEnvironment.open(file, { format, metaBytes, shared });
     const intact = [...groups].filter(([, loaded]) => !(loaded instanceof Error)).map(([groupId]) => groupId);
     for (const groupId of intact) {
       for (let index = 151n; index <= 410n; index += 1n) environment.readEntries(groupId, index, index + 1n, 0);

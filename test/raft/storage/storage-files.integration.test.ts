@@ -1,10 +1,10 @@
 // Tests which folders are created and flushed.
 
-import fs, { fstatSync, mkdirSync, readdirSync, type Stats, statSync, writeFileSync } from "node:fs";
-import type { FileHandle } from "node:fs/promises";
+import fs, { fstatSync, mkdirSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test } from "vitest";
+import { LmdbRecordStore } from "../../../src/database/state/lmdb-record-store.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import {
@@ -14,20 +14,18 @@ import {
   syncFile,
   syncFolder,
 } from "../../../src/raft/storage/storage-files.js";
+import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { replace, systemError } from "../../cli/surroundings.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { testUnlessWindows } from "../../support/windows-rules.js";
-import { fileHandles, MEMBERS, onPlatform, openGroups } from "./support.js";
+import { fileHandles, MEMBERS, onPlatform, openGroups, watchFlushes } from "./support.js";
 
-/** Records the stats of every file or folder flushed from now on, in order. */
-async function watchFlushes(): Promise<readonly Stats[]> {
-  const flushes: Stats[] = [];
-  const sync = vi.spyOn(await fileHandles(), "sync").mockImplementation(async function (this: FileHandle) {
-    flushes.push(fstatSync(this.fd));
-  });
-  onTestFinished(() => sync.mockRestore());
-  return flushes;
+/** Gives the files a snapshot, unless they have one. */
+async function withSnapshot(files: SnapshotFiles): Promise<{ close(): Promise<void> }> {
+  if (files.latest() === undefined)
+    await files.create(create(SnapshotMetadataSchema), MEMBERS, async () => {});
+  return { close: async () => {} };
 }
 
 test("makeFolder returns the first folder that it created", async () => {
@@ -63,6 +61,19 @@ testUnlessWindows.each<[string, (dir: string) => Promise<unknown>]>([
   const flushes = await watchFlushes();
   await begin(join(parent, "new"));
   expect(flushes.map(({ ino }) => ino)).toContain(statSync(parent).ino);
+});
+
+testUnlessWindows.each<[string, (dir: string) => Promise<{ close(): Promise<void> }>]>([
+  ["a log", (dir) => openGroups(dir)],
+  ["the state of a database", (dir) => LmdbRecordStore.open(dir)],
+  ["the state of the store", (dir) => KvStateMachine.open({ dir })],
+  ["snapshots", (dir) => SnapshotFiles.open(dir).then(withSnapshot)],
+])("a start flushes the folder of %s, in which a killed process may have renamed a file", async (_, open) => {
+  const dir = temporaryFolder();
+  await (await open(dir)).close();
+  const flushes = await watchFlushes();
+  await (await open(dir)).close();
+  expect(flushes.map(({ ino }) => ino)).toContain(statSync(dir).ino);
 });
 
 testUnlessWindows("a new log's file is flushed before its folder", async () => {

@@ -1,5 +1,6 @@
 // Shared helpers of the storage tests: temporary folders, logs in them, and shorthands for entries.
 
+import { fstatSync, type Stats } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -169,4 +170,14 @@ export async function usedFolder(shape = (entries: Entry[]) => entries): Promise
   await log.compact(150n);
   await log.close();
   return dir;
+}
+
+/** Records the stats of every file or folder flushed from now on, in order. */
+export async function watchFlushes(): Promise<readonly Stats[]> {
+  const flushes: Stats[] = [];
+  const sync = vi.spyOn(await fileHandles(), "sync").mockImplementation(async function (this: FileHandle) {
+    flushes.push(fstatSync(this.fd));
+  });
+  onTestFinished(() => sync.mockRestore());
+  return flushes;
 }

@@ -43,6 +43,9 @@ export interface MetaPage {
   readonly transaction: bigint;
 }
 
+/** The used part of each meta page, by its offset in the file. */
+export type MetaBytes = ReadonlyMap<number, Buffer>;
+
 export function corrupt(file: string, place: string, problem: string): StorageFault {
   return new StorageFault("corrupt", { file, key: place, problem, remedy: REBUILD_REMEDY });
 }
@@ -51,6 +54,8 @@ export function corrupt(file: string, place: string, problem: string): StorageFa
 export class LmdbFile {
   readonly fileBytes: number;
   readonly meta: MetaPage;
+  /** The bytes from which `meta` was decoded. */
+  readonly metaBytes: MetaBytes;
   readonly #descriptor: number;
 
   protected constructor(
@@ -58,8 +63,13 @@ export class LmdbFile {
     descriptor: number,
   ) {
     this.#descriptor = descriptor;
-    const first = this.#readMeta(0, 0);
-    const second = this.#readMeta(1, first.pageBytes);
+    const [firstBytes, secondBytes] = [Buffer.alloc(META_END), Buffer.alloc(META_END)];
+    const first = this.#readMeta(0, 0, firstBytes);
+    const second = this.#readMeta(1, first.pageBytes, secondBytes);
+    this.metaBytes = new Map([
+      [0, firstBytes],
+      [first.pageBytes, secondBytes],
+    ]);
     this.meta = this.#newest(first, second);
     // Measured last, because a running node extends the file before it writes a meta page.
     this.fileBytes = fstatSync(descriptor).size;
@@ -128,9 +138,8 @@ export class LmdbFile {
     });
   }
 
-  #readMeta(number: number, at: number): MetaPage {
+  #readMeta(number: number, at: number, bytes: Buffer): MetaPage {
     const place = `meta page ${number}`;
-    const bytes = Buffer.alloc(META_END);
     const bytesRead = readSync(this.#descriptor, bytes, 0, META_END, at);
     if (bytesRead >= PAGE_HEADER_BYTES + 4 && bytes.readUInt32LE(PAGE_HEADER_BYTES) !== MAGIC) {
       throw this.#notLmdb(place);

@@ -2,7 +2,7 @@
 
 import { type FileHandle, open } from "node:fs/promises";
 import { flushHandle } from "../../../util/flush-handle.js";
-import { LmdbFile, META_PAGES } from "./lmdb-file.js";
+import type { MetaBytes } from "./lmdb-file.js";
 
 /** On Windows, LMDB writes its pages through, and calls no flush that would cover an earlier meta page. */
 export function canDeferMetaFlush(): boolean {
@@ -27,17 +27,11 @@ export class MetaPages {
 
   /**
    * Makes durable what an earlier process has left in the page cache. Flushing is not enough, because Linux keeps the pages of a
-   * failed flush as clean. Nobody may commit meanwhile.
+   * failed flush as clean. Nor may they be read again, because it may have evicted them since. Nobody may commit meanwhile.
+   * @param loaded the bytes that loading has read
    */
-  async writeAgain(file: string): Promise<void> {
-    const lmdb = LmdbFile.open(file);
-    const pages = Buffer.alloc(META_PAGES * lmdb.meta.pageBytes);
-    try {
-      lmdb.readPages(0, META_PAGES, pages);
-    } finally {
-      lmdb.close();
-    }
-    await this.handle.write(pages, 0, pages.length, 0);
+  async writeAgain(loaded: MetaBytes): Promise<void> {
+    for (const [offset, bytes] of loaded) await this.handle.write(bytes, 0, bytes.length, offset);
     await this.flush();
   }
 

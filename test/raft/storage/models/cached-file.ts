@@ -36,6 +36,10 @@ export function bytesOf(content: Content): Buffer {
   );
 }
 
+function sectorsOf(page: number): number[] {
+  return Array.from({ length: PAGE_SECTORS }, (_, at) => page * PAGE_SECTORS + at);
+}
+
 export class CachedFile {
   #cache: (Buffer | undefined)[] = [];
   #disk: (Buffer | undefined)[] = [];
@@ -60,6 +64,16 @@ export class CachedFile {
   /** The number of unflushed versions of each sector that has any. */
   get unflushed(): ReadonlyMap<number, number> {
     return new Map([...this.#dirty].map(([sector, versions]) => [sector, versions.length]));
+  }
+
+  /** The clean pages that differ from the disk. Only a failed flush leaves any. */
+  get stalePages(): readonly number[] {
+    const pages = Array.from({ length: Math.ceil(this.size / PAGE_BYTES) }, (_, page) => page);
+    const differs = (sector: number): boolean =>
+      !(this.#cache[sector] ?? ZEROS).equals(this.#disk[sector] ?? ZEROS);
+    return pages.filter(
+      (page) => sectorsOf(page).some(differs) && !sectorsOf(page).some((sector) => this.#dirty.has(sector)),
+    );
   }
 
   /** The lengths that a power cut can leave: those that the file has had, and whole pages in between. */
@@ -111,6 +125,11 @@ export class CachedFile {
     this.#diskSize = size;
     this.#dirty.clear();
     this.#sizes = [];
+  }
+
+  /** Drops a clean page from the cache, so that a process reads it from the disk. */
+  evict(page: number): void {
+    for (const sector of sectorsOf(page)) this.#cache[sector] = this.#disk[sector];
   }
 
   losePower(choice: Choice, size: number): void {

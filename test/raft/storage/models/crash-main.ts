@@ -6,6 +6,7 @@ import { Random } from "../../../../src/testing/time/random.js";
 import { Journal } from "../power-cut.js";
 import { CrashJudge } from "./crash-judge.js";
 import { type CrashCounts, CrashRun } from "./crash-run.js";
+import { Evictions } from "./evictions.js";
 import { EFFORTS } from "./tears.js";
 
 export interface CrashReport {
@@ -19,10 +20,12 @@ assert(dir !== undefined && journalFile !== undefined, "the crash model needs di
 
 const journal = new Journal(journalFile);
 const judge = new CrashJudge(folder, effort === "quick" ? EFFORTS.quick : EFFORTS.thorough);
+const evictions = new Evictions(dir);
 const counts: CrashCounts = {
   powerCuts: 0,
   kills: 0,
   failedFlushes: 0,
+  evictedPages: 0,
   crashesWithinStarts: 0,
   stops: 0,
   fileCompactions: 0,
@@ -33,6 +36,7 @@ for (let seed = Number(first); seed < Number(first) + Number(seeds) && problem =
     dir,
     journal,
     judge,
+    evictions,
     counts,
     random: new Random(seed),
     hasGroups: seed % 2 === 0,

@@ -8,19 +8,24 @@ import type { Random } from "../../../../src/testing/time/random.js";
 import { endsCommit, type Journal, type JournalRecord } from "../power-cut.js";
 import { byChance, CachedDisk, writeFolder } from "./cached-disk.js";
 import type { CrashJudge } from "./crash-judge.js";
+import type { Evictions } from "./evictions.js";
 import { BLANK_LOG, describeState, type LogState, openAll } from "./log-state.js";
 import { StepClock } from "./step-clock.js";
 import { randomStyle, type Style, Workload } from "./workload.js";
 
 type Crash = "powerCuts" | "kills" | "failedFlushes";
 
-export type CrashCounts = Record<Crash | "crashesWithinStarts" | "stops" | "fileCompactions", number>;
+export type CrashCounts = Record<
+  Crash | "crashesWithinStarts" | "evictedPages" | "stops" | "fileCompactions",
+  number
+>;
 
 export interface CrashRunOptions {
   /** The folder that the shim watches. */
   readonly dir: string;
   readonly journal: Journal;
   readonly judge: CrashJudge;
+  readonly evictions: Evictions;
   readonly random: Random;
   readonly hasGroups: boolean;
   /** Is incremented for each event. */
@@ -29,6 +34,9 @@ export interface CrashRunOptions {
 
 const STEPS = 50;
 const CRASH_CHANCE_IN_START = 0.4;
+/** A new file takes the name of the log in few steps, so any moment would rarely be the one before its folder is flushed. */
+const CRASH_CHANCE_AFTER_RENAME = 0.5;
+const EVICTIONS = ["before", "during", "during", "during", "never"] as const;
 /** After this long without a write, the log flushes its newest meta page. */
 const IDLE_MS = 2_000;
 
@@ -38,6 +46,7 @@ export class CrashRun {
   readonly #style: Style;
   /** The number of tears depends on the order of I/O, so they must not take numbers from the workload. */
   readonly #tearing: Random;
+  readonly #evicting: Random;
   readonly #crashChance: number;
   readonly #clock = new StepClock();
   /** The acknowledged state, and those in flight. */
@@ -47,6 +56,7 @@ export class CrashRun {
     const { dir, random, hasGroups } = options;
     this.#disk = new CachedDisk(dir);
     this.#tearing = random.fork("tears");
+    this.#evicting = random.fork("evictions");
     this.#style = randomStyle(random, hasGroups);
     this.#crashChance = random.pick([0.08, 0.16]);
   }
@@ -97,6 +107,7 @@ export class CrashRun {
   async #start(): Promise<Workload> {
     const { dir, random, counts } = this.options;
     for (;;) {
+      this.#evictSome();
       const workload = new Workload(await openAll({ dir, clock: this.#clock }), random, this.#style);
       this.#requireAllowed(describeState(workload.state), "a start");
       const crash = await this.#replay(CRASH_CHANCE_IN_START);
@@ -108,6 +119,18 @@ export class CrashRun {
       counts.crashesWithinStarts += 1;
       await this.#crash(workload, crash);
     }
+  }
+
+  /** What a failed flush has left in the cache may go before a start, or while it runs. */
+  #evictSome(): void {
+    const { evictions, counts } = this.options;
+    const log = this.#disk.names.get(LOG_FILE);
+    if (log === undefined) return;
+    const pages = Object.groupBy(log.stalePages, () => this.#evicting.pick(EVICTIONS));
+    const { before = [], during = [] } = pages;
+    counts.evictedPages += before.length + during.length;
+    evictions.evict(log, before);
+    evictions.evictAfterLoading(log, during);
   }
 
   /** The real log has gone on beyond the crash, so its folder is replaced with that of the model. */
@@ -135,7 +158,11 @@ export class CrashRun {
       if (kind === "flush") return [at, at, at + 1];
       return kind === "write" && random.chance(0.2) ? [at] : [];
     });
-    const moment = moments.length > 0 && random.chance(chance) ? random.pick(moments) : undefined;
+    const anyMoment = moments.length > 0 && random.chance(chance) ? random.pick(moments) : undefined;
+    const renamed = records.findIndex(
+      ({ kind, bytes }) => kind === "rename" && `${bytes}`.endsWith(LOG_FILE),
+    );
+    const moment = renamed >= 0 && random.chance(CRASH_CHANCE_AFTER_RENAME) ? renamed + 1 : anyMoment;
     for (const record of records.slice(0, moment)) await this.#take(record);
     return moment === undefined ? undefined : this.#crashBefore(records[moment]);
   }

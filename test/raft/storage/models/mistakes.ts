@@ -9,6 +9,7 @@ export interface Mistake {
 const COMPARISON = "if (checksumOf(puts) === receipt.checksum) return puts;";
 const RESCUE_WRITE = "await handle.writeFile(sealRecord(RECORD_KEYS.format, encoded));";
 const RESCUE_RENAME = "await rename(unfinishedFileOf(logFile), rescueFileOf(logFile));";
+const OPENING = "const environment = await LogEnvironment.open(file, loaded);";
 
 export const MISTAKES: readonly Mistake[] = [
   { name: "a commit does not flush", find: "noMetaSync: canDeferMetaFlush()", replace: "noSync: true" },
@@ -75,10 +76,25 @@ export const MISTAKES: readonly Mistake[] = [
     find: "!isSameBatch(rescued.previous, previous)",
     replace: "false",
   },
-  { name: "the start does not flush the meta pages", find: "await metaPages.writeAgain(file);", replace: "" },
+  {
+    name: "the start does not flush the meta pages",
+    find: "await metaPages.writeAgain(metaBytes);",
+    replace: "",
+  },
   {
     name: "the start flushes the meta pages without writing them again",
-    find: "await metaPages.writeAgain(file);",
+    find: "await metaPages.writeAgain(metaBytes);",
     replace: "await metaPages.flush();",
+  },
+  {
+    name: "the start reads the meta pages a second time",
+    find: "MetaPages.open(file); try { await metaPages.writeAgain(metaBytes);",
+    replace: `MetaPages.open(file); try { const again = (await import("../lmdb/lmdb-file.js")).LmdbFile.open(file);
+      await metaPages.writeAgain(again.metaBytes).finally(() => again.close());`,
+  },
+  {
+    name: "the start does not flush the name of a compacted file",
+    find: `await syncFolder(dirname(file)); ${OPENING}`,
+    replace: `if (loaded.groups.get(0n).extent.last === 0n) await syncFolder(dirname(file)); ${OPENING}`,
   },
 ];

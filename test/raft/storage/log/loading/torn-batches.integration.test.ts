@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { LmdbFile, META_PAGES } from "../../../../../src/raft/storage/lmdb/lmdb-file.js";
-import { canDeferMetaFlush } from "../../../../../src/raft/storage/lmdb/meta-pages.js";
+import { canDeferMetaFlush, MetaPages } from "../../../../../src/raft/storage/lmdb/meta-pages.js";
 import { groupEntryKey } from "../../../../../src/raft/storage/log/records/group-keys.js";
 import { entryKey } from "../../../../../src/raft/storage/log/records/keys.js";
 import { temporaryFolder } from "../../../../support/temporary-folder.js";
@@ -62,6 +62,20 @@ describe.skipIf(!canDeferMetaFlush()).each([
   test("is restored if its pages are complete", async () => {
     const image = withPagesOf(await writeBatch(groupId));
     expect(await entriesAfterStart(folderWith(image), groupId)).toEqual(RESTORED);
+  });
+
+  test("is kept if a failed flush has left that page in the cache, which evicts it during the start", async () => {
+    const batch = await writeBatch(groupId);
+    const dir = folderWith(batch.after);
+    const { open } = MetaPages;
+    using _ = vi.spyOn(MetaPages, "open").mockImplementationOnce((file) => {
+      writeFileSync(file, withPagesOf(batch));
+      return open(file);
+    });
+    const logs = await openGroups(dir);
+    await (await openGroup(logs, groupId)).append(writeOf(entriesOf(13, 13, 4)));
+    await logs.close();
+    expect(await entriesAfterStart(dir, groupId)).toEqual([...RESTORED, ...numbered(13, 13, 4)]);
   });
 
   test("is ignored if a tear has left one of its values under an older key", async () => {
