@@ -42,7 +42,9 @@ async function obstacleOf(
     const { metrics } = RaftMetricsService.method;
     const report = await callUnary(dialer.dial(address), metrics, {}, { timeoutMs: RESPONSE_TIMEOUT_MS });
     const isOutdated = report.id === id && report.logFormat === 0;
-    return isOutdated ? `node ${id} runs a version before 0.15.0, so upgrade it first` : undefined;
+    return isOutdated
+      ? `node ${id} runs a version before 0.15.0 or a bare RaftNode, and keeps no receipts: upgrade it, or remove it`
+      : undefined;
   } catch (error) {
     // A proxy also responds with `Unimplemented` for a member that is stopped, so a foreign member must accept a heartbeat.
     const isUnserved = ConnectError.from(error).code === Code.Unimplemented;

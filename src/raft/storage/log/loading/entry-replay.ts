@@ -41,8 +41,8 @@ export class EntryReplay {
     return this.#chain.terms;
   }
 
-  get hasContexts(): boolean {
-    return this.#chain.hasContexts;
+  get longestContext(): number {
+    return this.#chain.longestContext;
   }
 
   /** Replays a run, intact or not. It replaces all earlier entries from its first index on. */

@@ -66,10 +66,17 @@ export class GroupLoader {
   finish(): LoadedLog {
     if (this.#refused !== undefined) throw this.#refused;
     this.#replay.requireComplete();
-    const { last, hardState, terms, hasContexts } = this.#replay;
+    const { last, hardState, terms, longestContext } = this.#replay;
     const boundary = this.#boundary;
     const [found] = contradictions({ boundary, firstIndex: boundary.index + 1n, lastIndex: last, hardState });
     if (found !== undefined) throw this.#records.fault(GROUP_RECORD_KEYS.state, found.problem);
-    return { ...this.#rest, extent: { boundary, last }, terms, hardState, garbage: undefined, hasContexts };
+    return {
+      ...this.#rest,
+      extent: { boundary, last },
+      terms,
+      hardState,
+      garbage: undefined,
+      longestContext,
+    };
   }
 }

@@ -21,11 +21,11 @@ import {
 } from "../../../../../src/raft/storage/log/records/record-codec.js";
 import {
   ENTRY_HEADER_BYTES,
+  longestContextIn,
   maxEncodedBytes,
   RunEncoder,
   readRun,
   runHardState,
-  runHasContext,
   runProblem,
 } from "../../../../../src/raft/storage/log/records/run-codec.js";
 import { crc32 } from "../../../../../src/util/checksum.js";
@@ -73,8 +73,8 @@ test("entries round-trip with their hard state, even with an unknown type", asyn
       ...runs.slice(1).map(() => undefined),
       hardState,
     ]);
-    const hasContext = entries.some(({ entryType, context }) => entryType === 0 && context.length > 0);
-    expect(runs.some(({ record }) => runHasContext(record))).toBe(hasContext);
+    const lengths = entries.map(({ entryType, context }) => (entryType === 0 ? context.length : 0));
+    expect(Math.max(...runs.map(({ record }) => longestContextIn(record)))).toBe(Math.max(...lengths));
   });
   await fc.assert(property, propertyRuns(100));
 });
