@@ -120,6 +120,15 @@ static void slow_down(void) {
   nanosleep(&time, NULL);
 }
 
+/* A node gives lmdb a link to a file in the same folder. The journal names that file. */
+static void name_behind_link(const char *path, char *name) {
+  char target[NAME_MAX + 1];
+  ssize_t length = readlink(path, target, NAME_MAX);
+  int kept = length < 0 ? strlen(path) : strrchr(path, '/') + 1 - path;
+  target[length < 0 ? 0 : length] = 0;
+  snprintf(name, PATH_MAX, "%.*s%s", kept, path, target);
+}
+
 static int opened(int fd, const char *path, int flags) {
   if (fd < 0 || fd >= MAX_FD || !below(path)) return fd;
   pthread_mutex_lock(&lock);
@@ -128,8 +137,8 @@ static int opened(int fd, const char *path, int flags) {
   fds[fd].file = next_file++;
   fds[fd].synced = (flags & O_DSYNC) != 0;
   fds[fd].folder = S_ISDIR(status.st_mode);
-  snprintf(fds[fd].path, PATH_MAX, "%s", path);
-  record_text(fds[fd].folder ? FOLDER : OPEN, fds[fd].file, path);
+  name_behind_link(path, fds[fd].path);
+  record_text(fds[fd].folder ? FOLDER : OPEN, fds[fd].file, fds[fd].path);
   if (flags & O_TRUNC) record(TRUNCATE, fds[fd].file, 0, NULL, 0);
   pthread_mutex_unlock(&lock);
   return fd;
