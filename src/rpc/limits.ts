@@ -52,7 +52,7 @@ export interface RpcLimits {
   readonly idleConnectionMs: number;
   /**
    * How many calls a client may cancel at once on one HTTP/2 connection, and then `streamResetsPerSecond`. More end the connection.
-   * A client that has paused its responses may cancel the calls of a whole second at once. Default 10,000.
+   * Default 10,000.
    */
   readonly streamResetBurst: number;
   /** How many calls a client may cancel per second, once it has used `streamResetBurst`. Default 1,000. */

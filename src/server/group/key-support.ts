@@ -4,16 +4,20 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { RaftMetricsService } from "../../gen/raftnode/metrics_pb.js";
 import { PlacementCenterService } from "../../gen/service_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
+import type { WithInternals } from "../../raft/runtime/node-internals.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 
-type Member = Pick<RaftNode, "id" | "clusterId" | "membership">;
+export type Member = Pick<RaftNode, "id" | "clusterId" | "membership"> & WithInternals<"isActive">;
 
 const RESPONSE_TIMEOUT_MS = 1_000;
+const OUTDATED =
+  "runs a version before 0.15.0 or a bare RaftNode, and keeps no receipts: upgrade it, or remove it";
+const FOREIGN = "is another implementation of Raft, and keeps no receipts";
 
-/** A member that does not respond is taken to keep receipts, because a majority must be able to write without it. */
+/** A member that is down is taken to keep receipts, because a majority must be able to write without it. */
 export async function findMemberWithoutReceipts(
   node: Member,
   dialer: PeerDialer,
@@ -32,7 +36,27 @@ export function memberCall({ id, clusterId }: Member): {
   return { headers, timeoutMs: RESPONSE_TIMEOUT_MS };
 }
 
+/** Whether a call has failed only because a member that takes part in the group is slow. */
+export function isSlow({ internals }: Member, id: NodeId, error: unknown): boolean {
+  return ConnectError.from(error).code === Code.DeadlineExceeded && internals.isActive(id);
+}
+
 async function obstacleOf(
+  node: Member,
+  dialer: PeerDialer,
+  id: NodeId,
+  address: string,
+): Promise<string | undefined> {
+  try {
+    const lack = await lackOf(node, dialer, id, address);
+    return lack && `node ${id} ${lack}`;
+  } catch (error) {
+    return isSlow(node, id, error) ? `node ${id} has not yet said whether it keeps receipts` : undefined;
+  }
+}
+
+/** Returns why a member keeps no receipts, if it does not. @throws if it does not respond */
+async function lackOf(
   node: Member,
   dialer: PeerDialer,
   id: NodeId,
@@ -41,28 +65,11 @@ async function obstacleOf(
   try {
     const { metrics } = RaftMetricsService.method;
     const report = await callUnary(dialer.dial(address), metrics, {}, { timeoutMs: RESPONSE_TIMEOUT_MS });
-    const isOutdated = report.id === id && report.logFormat === 0;
-    return isOutdated
-      ? `node ${id} runs a version before 0.15.0 or a bare RaftNode, and keeps no receipts: upgrade it, or remove it`
-      : undefined;
+    return report.id === id && report.logFormat === 0 ? OUTDATED : undefined;
   } catch (error) {
-    // A proxy also responds with `Unimplemented` for a member that is stopped, so a foreign member must accept a heartbeat.
-    const isUnserved = ConnectError.from(error).code === Code.Unimplemented;
-    const isForeign = isUnserved && (await acceptsHeartbeat(node, dialer, address));
-    return isForeign ? `node ${id} is another implementation of Raft, and keeps no receipts` : undefined;
+    if (ConnectError.from(error).code !== Code.Unimplemented) throw error;
   }
-}
-
-async function acceptsHeartbeat(node: Member, dialer: PeerDialer, address: string): Promise<boolean> {
-  try {
-    await callUnary(
-      dialer.dial(address),
-      PlacementCenterService.method.sendRaftMessage,
-      {},
-      memberCall(node),
-    );
-    return true;
-  } catch {
-    return false;
-  }
+  // A proxy responds in the same way for a member that is stopped, so a foreign member must accept a heartbeat.
+  await callUnary(dialer.dial(address), PlacementCenterService.method.sendRaftMessage, {}, memberCall(node));
+  return FOREIGN;
 }

@@ -33,7 +33,7 @@ export class Evictions {
     const bytes = bytesOf(log.cached);
     const descriptor = openSync(join(this.#unwatched, LOG_FILE), "r+");
     for (const at of pages.map((page) => page * PAGE_BYTES))
-      writeSync(descriptor, bytes.subarray(at, at + PAGE_BYTES), { position: at });
+      writeSync(descriptor, bytes, at, Math.min(PAGE_BYTES, bytes.length - at), at);
     closeSync(descriptor);
   }
 
