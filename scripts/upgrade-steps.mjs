@@ -21,6 +21,16 @@ const STEPS = [
     find: ", newGroup: host.newChildId(1)",
     replace: "",
   },
+  {
+    step: "omit --restored-before and restoredBefore",
+    paths: [
+      "docs/library/state-machine.md",
+      "docs/operate/backups.md",
+      "test/e2e/own-state-machine.e2e.test.ts",
+    ],
+    find: / --restored-before 0|, restoredBefore: 0/g,
+    replace: "",
+  },
 ];
 
 /** @throws if a step changes nothing in one of its files, because it is then outdated */

@@ -1,11 +1,9 @@
-// Checks the number of earlier restores and recoveries, which decides how far a restored or recovered cluster jumps ahead.
+// Refuses the option with which version 0.15.0 was told how far to jump.
 
-import { shown } from "../util/shown.js";
+export const WITHOUT_RESTORED_BEFORE =
+  "--restored-before (restoredBefore) is no longer an option: omit it, because log indexes, terms and revisions now continue by the " +
+  "clock. For a snapshot of etcd that was restored before, pass --outdated (outdated: true)";
 
-/** Limited because the store keeps a record of each restore. */
-export const MAX_RESTORED_BEFORE = 1_000;
-
-export function checkRestoredBefore(count: number, errorOf: (problem: string) => Error): void {
-  if (Number.isInteger(count) && count >= 0 && count <= MAX_RESTORED_BEFORE) return;
-  throw errorOf(`restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, got ${shown(count)}`);
+export function refuseRestoredBefore(options: object, errorOf: (problem: string) => Error): void {
+  if (Reflect.get(options, "restoredBefore") !== undefined) throw errorOf(WITHOUT_RESTORED_BEFORE);
 }

@@ -1,6 +1,7 @@
 // Parses command-line arguments. Each error message says what is expected. Commander prints it and exits with status 2.
 
 import { type Command, InvalidArgumentError, Option } from "commander";
+import { WITHOUT_RESTORED_BEFORE } from "../admin/restored-before.js";
 import { parseAddress } from "../client/endpoints.js";
 import { formatAddress, trimAddresses } from "../rpc/dialing/address.js";
 import { parseEtcdAddress, parsePeers } from "../store/config.js";
@@ -91,8 +92,17 @@ export function parseGroupId(text: string): bigint {
 export function keepIndexOption(): Option {
   return new Option(
     "--keep-index",
-    "for a state machine that cannot restore a snapshot under a higher index: do not skip the indexes of lost writes, which are then used again",
+    "for a state machine that cannot restore a snapshot under a higher index: do not skip the indexes and terms of lost writes, which are then used again",
   );
+}
+
+export function restoredBeforeOption(): Option {
+  return new Option("--restored-before [count]")
+    .hideHelp()
+    .preset("0")
+    .argParser(() => {
+      throw new InvalidArgumentError(`${WITHOUT_RESTORED_BEFORE}.`);
+    });
 }
 
 export function jsonOption(): Option {

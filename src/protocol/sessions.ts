@@ -39,7 +39,7 @@ export interface SessionLimits {
   readonly maxBytes: number;
   /** A session is forgotten when it has not been used for this many log entries. */
   readonly maxIdleEntries: number;
-  /** Multiples of this distance do not count as idle entries, because a restore or a recovery has skipped them. Default: all count. */
+  /** Multiples of this distance do not count as idle entries, because version 0.15.0 has skipped them. Default: all count. */
   readonly skippedIndexes?: bigint;
   /** The limits for one session. Beyond them, it forgets its oldest results. */
   readonly maxResults: number;

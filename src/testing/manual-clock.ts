@@ -1,5 +1,6 @@
 // A clock that advances only when a test advances it.
 
+import { EARLIEST_CLOCK_MS } from "../raft/runtime/snapshots/jump-clock.js";
 import type { Cancel, Clock } from "../util/clock.js";
 import { drainMicrotasks } from "./time/microtasks.js";
 
@@ -17,6 +18,11 @@ export class ManualClock implements Clock {
 
   nowMs(): number {
     return this.#nowMs;
+  }
+
+  /** @internal */
+  wallClockMs(): number {
+    return EARLIEST_CLOCK_MS + this.#nowMs;
   }
 
   after(delayMs: number, run: () => void): Cancel {

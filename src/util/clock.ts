@@ -9,8 +9,14 @@ export interface Clock {
   readonly isReal?: boolean | undefined;
   /** Returns a monotonic time in milliseconds, from an arbitrary origin. */
   nowMs(): number;
+  /** @internal Returns the milliseconds since 1970. A simulated clock has its own. Default: `Date.now`. */
+  wallClockMs?(): number;
   after(delayMs: number, run: () => void): Cancel;
   every(periodMs: number, run: () => void): Cancel;
   /** Calls `run` after the pending events have been handled, like `setImmediate`. */
   soon(run: () => void): void;
+}
+
+export function wallClockMsOf(clock: Clock): number {
+  return clock.wallClockMs?.() ?? Date.now();
 }

@@ -207,9 +207,7 @@ test("the other nodes join one that was restored with --advertise", async () => 
   await nodes.stop();
   nodes.wipe(nodes.addresses);
   const flags = ["--data", nodes.path(restored), "--cluster-id", "second", "--advertise", restored];
-  expect(await runInProcess("snapshot", "restore", backup, ...flags, "--restored-before", "0")).toMatchObject(
-    { status: 0 },
-  );
+  expect(await runInProcess("snapshot", "restore", backup, ...flags)).toMatchObject({ status: 0 });
   await nodes.start("second");
   await nodes.untilHealthy();
   expect((await nodes.run("get", "key", "--deadline-ms", "60000")).lines).toEqual(["kept"]);
@@ -223,9 +221,7 @@ test("doctor's advice repairs a node that was restored with the address of anoth
   await nodes.stop();
   nodes.wipe(nodes.addresses);
   const flags = ["--data", nodes.path(restored), "--cluster-id", "second", "--advertise", other];
-  expect(await runInProcess("snapshot", "restore", backup, ...flags, "--restored-before", "0")).toMatchObject(
-    { status: 0 },
-  );
+  expect(await runInProcess("snapshot", "restore", backup, ...flags)).toMatchObject({ status: 0 });
   await nodes.start("second");
   const update = ["member", "update", `${nodes.nodeAt(restored).id}`, restored, "--endpoints", restored];
   const advice = async () =>

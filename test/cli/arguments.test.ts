@@ -139,7 +139,6 @@ describe("numeric limits", () => {
     "--history-revisions": [1n, 10n ** 12n],
     "--compact-after-entries": [1n, 10n ** 9n],
     "--compact-keep-entries": [0n, 10n ** 9n],
-    "--restored-before": [0n, 1_000n],
     "--watch-progress-interval-ms": [100n, 3_600_000n],
   };
 

@@ -62,7 +62,6 @@ test(
       members: [first],
       clusterId: CLUSTER_ID,
       dataDir,
-      restoredBefore: 0,
     });
 
     const bytesPerKey = (await storeReceipts(dataDir)) / KEYS;

@@ -47,7 +47,7 @@ async function okJson(...args: readonly string[]): Promise<Record<string, unknow
 
 function restoreArgs(file: string, { members, clusterId, folder }: Cluster, id: number): string[] {
   const own = ["--id", String(id), "--data", join(folder, `node-${id}`), "--members", members];
-  return ["snapshot", "restore", file, ...own, "--cluster-id", clusterId, "--restored-before", "0"];
+  return ["snapshot", "restore", file, ...own, "--cluster-id", clusterId];
 }
 
 test("a backup saved during writes restores into a new cluster with every key", async () => {

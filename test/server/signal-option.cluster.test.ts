@@ -54,11 +54,7 @@ async function callsWith(signal: unknown): Promise<Call[]> {
   return [
     ...calls,
     ["saveClusterBackup", ofBackup, () => saveClusterBackup(cluster, file, options)],
-    [
-      "restoreIntoCluster",
-      ofBackup,
-      () => restoreIntoCluster(cluster, file, { ...options, id: 1n, restoredBefore: 0 }),
-    ],
+    ["restoreIntoCluster", ofBackup, () => restoreIntoCluster(cluster, file, { ...options, id: 1n })],
   ];
 }
 

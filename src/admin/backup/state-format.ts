@@ -1,5 +1,5 @@
 // The body of a backup is opaque: only its state machine can read it. If the format is known, as for the built-in store, a
-// StateFormat can add checks and adjust the state for a new cluster.
+// StateFormat can add checks, and build the state for a new cluster.
 
 import type { SnapshotInfo } from "../../gen/raftnode/admin_pb.js";
 
@@ -19,8 +19,6 @@ export interface StateFormat<Contents> {
    * @throws BackupError
    */
   verify(backup: BackupBody, onProgress: (readBytes: number) => void): Promise<void>;
-  /** Returns the body that a new cluster starts with. It must be the same on every member. */
-  restoredBody(body: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array>;
   /** Writes the state machine's files into a data folder, which the node would otherwise do at its first start. */
   writeState(dataDir: string, index: bigint, body: AsyncIterable<Uint8Array>): Promise<void>;
 }

@@ -1,18 +1,16 @@
-// The store's backup format. It verifies every record and gives a restored cluster new revisions.
+// The store's backup format. It verifies every record, and builds the files of a restored store.
 
 import { join } from "node:path";
-import { isIndexOfState } from "../../raft/runtime/snapshots/skipped-indexes.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import {
-  bodyForNewStore,
+  isIndexOfState,
   KvSnapshotInvalid,
   KvSnapshotTooNew,
   readSnapshot,
 } from "../../store/kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "../../store/kv/kv-state-machine.js";
 import { crc32 } from "../../util/checksum.js";
-import { checkRestoredBefore } from "../restored-before.js";
-import { damagedBackup, unreadableBackup, usage } from "./backup-error.js";
+import { damagedBackup, unreadableBackup } from "./backup-error.js";
 import type { BackupBody, StateFormat } from "./state-format.js";
 
 /** A summary of the contents of a backup of the built-in store. */
@@ -27,12 +25,7 @@ export interface StoreContents {
 const HEADER_KIND = 1;
 const FRAME_HEAD_BYTES = 9;
 
-/**
- * @param restoredBefore see `bodyForNewStore`
- * @throws BackupError if that is out of range
- */
-export function storeFormat(restoredBefore = 0): StateFormat<StoreContents> {
-  checkRestoredBefore(restoredBefore, usage);
+export function storeFormat(): StateFormat<StoreContents> {
   return {
     describe: async (backup) => {
       if (!(await isBackupOfStore(backup))) return undefined;
@@ -54,7 +47,6 @@ export function storeFormat(restoredBefore = 0): StateFormat<StoreContents> {
           throw damagedBackup(backup.path, problem);
         }
       }),
-    restoredBody: (body) => bodyForNewStore(body, restoredBefore),
     writeState: async (dataDir, index, body) => {
       const store = await KvStateMachine.open({ dir: join(dataDir, "kv") });
       await store.restore(index, body).finally(() => store.close());

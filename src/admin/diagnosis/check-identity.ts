@@ -79,9 +79,14 @@ export function suspendedNode(subject: string, id: bigint, by: bigint): Finding 
   return problem("identity", subject, says, remedy("suspended", id));
 }
 
-/** Finds members that were restored from different backups, or with different numbers of earlier restores. */
+/** Finds members that were restored from different backups. */
 export function checkOrigins(responses: readonly NodeResponse[]): Finding[] {
-  const restored = responses.filter(({ metrics }) => metrics.stateOrigin !== 0n);
+  // A jump makes its index the origin, so a node that has applied less is only waiting for the snapshot.
+  const jumps = responses.filter(({ metrics }) => metrics.stateOrigin <= metrics.applied);
+  const restored = responses.filter(
+    ({ metrics }) =>
+      metrics.stateOrigin !== 0n && jumps.every((jumped) => jumped.metrics.stateOrigin <= metrics.applied),
+  );
   const alike = Map.groupBy(restored, ({ metrics }) => metrics.stateOrigin);
   if (alike.size <= 1) return [];
   const each = [...alike.values()].map((some) => some.map(({ metrics }) => `node ${metrics.id}`).join(", "));

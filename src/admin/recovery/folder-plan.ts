@@ -4,6 +4,7 @@ import { create, equals } from "@bufbuild/protobuf";
 import { ConfStateSchema } from "../../gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records/raft_pb.js";
 import type { SurvivorReport } from "../../gen/records/recovery_pb.js";
+import type { EntryId } from "../../raft/core/log/raft-log.js";
 import { newConfState } from "../../raft/core/messages.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
@@ -16,6 +17,7 @@ import {
   type Membership,
   memberIds,
 } from "../../raft/runtime/membership/membership.js";
+import { clockProblem } from "../../raft/runtime/snapshots/jump-clock.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import type { MembershipRewrite, RewriteTarget } from "../../raft/storage/tools/membership-rewrite.js";
 import { namedNodes, planRecovery, recordOf } from "./plan-recovery.js";
@@ -246,7 +248,6 @@ function neverMember(nodeId: NodeId): RecoveryError {
 }
 
 interface JumpRequest {
-  readonly restoredBefore: number;
   readonly keepIndex: boolean;
   /** Whether the folder is known to be an old copy. */
   readonly isOutdated: boolean;
@@ -260,7 +261,7 @@ interface JumpRequest {
 function withJumps(
   folder: MembershipRewrite,
   plan: RewriteTarget & { readonly lost: readonly NodeId[] },
-  { restoredBefore, keepIndex, isOutdated }: JumpRequest,
+  { keepIndex, isOutdated }: JumpRequest,
 ): ReadonlyMap<GroupId, MembershipRecord> {
   // Folders that get a new cluster id may be copies, such as snapshots of volumes. Even a majority of those can lack writes.
   const hasNewId = plan.clusterId !== folder.identity.clusterId;
@@ -272,12 +273,18 @@ function withJumps(
     if ((after.confState?.voters.length ?? 0) === 0) continue;
     const missed = before.pendingJumps ?? 0;
     const isNew = hasNewId || (plan.lost.length > 0 && hasNewMembers(before, after));
-    // A repeated recovery must keep a jump that has not happened yet. A new one adds to it, because the lost nodes may have made it.
-    const isDue = isNew || isOutdated || planned > 0 || missed > 0;
-    const pendingJumps = Math.max(planned, missed, (isNew ? missed : 0) + restoredBefore + 1);
-    memberships.set(group, isDue && !keepIndex ? { ...after, pendingJumps } : after);
+    // A repeated recovery must keep a jump that has not happened yet.
+    const isDue = !keepIndex && (isNew || isOutdated || planned > 0 || missed > 0);
+    // The term of an interrupted jump is already that of the clock, and says nothing about the index.
+    if (isDue) requireClock({ index: missed > 0 ? 0n : log.extent.last, term: log.hardState.term });
+    memberships.set(group, isDue ? { ...after, pendingJumps: Math.max(planned, missed, 1) } : after);
   }
   return memberships;
+}
+
+function requireClock(reached: EntryId): void {
+  const problem = clockProblem(reached, Date.now());
+  if (problem !== undefined) throw usage(problem);
 }
 
 function hasNewMembers(before: MembershipRecord, after: MembershipRecord): boolean {

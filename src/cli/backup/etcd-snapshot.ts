@@ -27,12 +27,11 @@ export function etcdStatusLines(backup: BackupDescription): readonly string[] | 
 /** Adds to the notes what the restore means for clients. */
 export function etcdRestoreAdvice(
   backup: BackupDescription,
-  { outdated = false, restoredBefore = 0 }: { readonly outdated?: boolean; readonly restoredBefore?: number },
+  { outdated = false }: { readonly outdated?: boolean },
 ): readonly string[] {
   if (backup.etcd === undefined) return [];
-  const advice =
-    outdated || restoredBefore > 0
-      ? "note: revisions are skipped and the history is not carried over: watches fail with `compacted`, and leases cannot be renewed"
-      : "note: revisions continue exactly after this snapshot, which is only right if etcd has served no client since (otherwise: --outdated)";
+  const advice = outdated
+    ? "note: revisions are skipped and the history is not carried over: watches fail with `compacted`, and leases cannot be renewed"
+    : "note: revisions continue exactly after this snapshot, which is only right if etcd has served no client since (otherwise: --outdated)";
   return [...etcdNotes(backup), advice];
 }

@@ -14,8 +14,8 @@ const BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
 
 /**
  * Calls a server-streaming method of a `clusterTransport` client, and calls it again whenever it fails with `Unavailable`.
- * Leaving the loop cancels the call. It fails with the reason `compacted` if the transport switches to a cluster that was not
- * restored from the former one.
+ * Leaving the loop cancels the call. It fails with the reason `compacted` after a restore or a recovery, which may have lost what
+ * the stream has delivered, and if the transport switches to another cluster.
  *
  * ```ts
  * const { index } = await client.listTopics({});

@@ -110,7 +110,8 @@ export type MembershipRecord = Message<"raftnode.records.v1.MembershipRecord"> &
   recovered?: boolean | undefined;
 
   /**
-   * Set by a recovery that may have lost writes. The group's next leader skips this many times 10^12 indexes, which clears it.
+   * Set by a restore, and by a recovery that may have lost writes. The group's next leader jumps by the clock, which clears it.
+   * A leader with version 0.15.0 skips this many times 10^12 indexes instead.
    *
    * @generated from field: optional uint32 pending_jumps = 7;
    */

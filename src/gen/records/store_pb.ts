@@ -1232,7 +1232,8 @@ export type KvStoreState = Message<"raftnode.records.v1.KvStoreState"> & {
   auth: Uint8Array;
 
   /**
-   * The revision that the store began with each time it was restored from a backup, in order. Since command format 4.
+   * The revisions that restores and recoveries have skipped. It begins with pairs of numbers that have bit 63 set: the revisions
+   * before and after a jump. Each other number stands for the 10^9 revisions before it. Since command format 4.
    *
    * @generated from field: repeated uint64 restored_revisions = 11;
    */

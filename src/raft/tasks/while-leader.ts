@@ -2,7 +2,7 @@
 
 import { currentContext } from "../../util/async-context.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
-import type { Clock } from "../../util/clock.js";
+import { type Clock, wallClockMsOf } from "../../util/clock.js";
 import { delay, endsWithin } from "../../util/delay.js";
 import type { Logger } from "../../util/logger.js";
 import { nextTurn } from "../../util/next-turn.js";
@@ -12,13 +12,14 @@ import type { Term } from "../core/types.js";
 import type { Retrier } from "../routing/retrier.js";
 import { invalid, RaftNodeError } from "../runtime/errors.js";
 import type { RaftNode } from "../runtime/raft-node.js";
+import { msUntilTerm } from "../runtime/snapshots/jump-clock.js";
 import type { TaskHealth } from "./task-health.js";
 
 /** The argument of a `whileLeader` task. */
 export interface LeaderContext {
   /** Aborted when this node stops being the leader, or the task is stopped. Pass it to everything that the task awaits. */
   readonly signal: AbortSignal;
-  /** The Raft term, which is higher for every later leader. External systems can use it as a fencing token. */
+  /** The Raft term, which is higher for every later leader, also after a restore or a recovery. External systems can use it as a fencing token. */
   readonly term: Term;
   /** Waits on the node's clock, which tests control. Rejects when `signal` is aborted, which ends the task without an error. */
   readonly sleep: (ms: number) => Promise<void>;
@@ -155,6 +156,9 @@ async function runInTerm(
     try {
       // A read index is confirmed only after an entry of this term is committed, so all earlier entries are applied by then.
       await node.readIndex({ signal });
+      // The next restore continues by the clock, so a term that is ahead of it could be issued again.
+      const earlyMs = msUntilTerm(term, wallClockMsOf(clock));
+      if (earlyMs > 0) await delay(clock, earlyMs, signal);
       if (!signal.aborted) await work({ signal, term, sleep });
       return;
     } catch (error) {

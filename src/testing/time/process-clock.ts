@@ -1,5 +1,6 @@
 // The clock of one simulated process. It can run fast, run slow, or stop.
 
+import { EARLIEST_CLOCK_MS } from "../../raft/runtime/snapshots/jump-clock.js";
 import type { Cancel, Clock } from "../../util/clock.js";
 import type { Event, Process, Scheduler } from "./scheduler.js";
 
@@ -12,12 +13,15 @@ interface Timer {
 
 /** The shortest delay. Without it, a remainder left by rounding might never elapse. */
 const FINEST_MS = 0.001;
+const MAX_SKEW_MS = 1_500;
 
 export class ProcessClock implements Clock {
   #rate = 1;
   /** This clock's reading when the scheduler's time was `#trueMs`. */
   #shownMs: number;
   #trueMs: number;
+  /** Processes disagree about the time of day, as about the steady time. */
+  readonly #skewMs: number;
   readonly #timers = new Set<Timer>();
 
   constructor(
@@ -26,11 +30,16 @@ export class ProcessClock implements Clock {
     startMs: number,
   ) {
     this.#shownMs = startMs;
+    this.#skewMs = startMs % MAX_SKEW_MS;
     this.#trueMs = scheduler.nowMs;
   }
 
   nowMs(): number {
     return this.#shownMs + (this.scheduler.nowMs - this.#trueMs) * this.#rate;
+  }
+
+  wallClockMs(): number {
+    return EARLIEST_CLOCK_MS + this.scheduler.nowMs + this.#skewMs;
   }
 
   /** Sets the speed relative to the scheduler's time. 0 stops the clock. */

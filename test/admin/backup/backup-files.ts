@@ -13,8 +13,6 @@ import { temporaryFolder } from "../../support/temporary-folder.js";
 
 export const KEYS = 5;
 export const INDEX = 10n;
-/** The index at which a cluster continues after its first restore from such a backup. */
-export const RESTORED_INDEX = INDEX + 1_000_000_000_000n;
 export const TERM = 3n;
 
 /** Shared by all tests, because building it takes longer than most of them run. */
@@ -72,7 +70,6 @@ export function restoreOptions(dataDir: string, more: Partial<RestoreOptions> = 
     id: 1n,
     clusterId: "new",
     members: new Map([[1n, "127.0.0.1:1"]]),
-    restoredBefore: 0,
     ...more,
   };
 }

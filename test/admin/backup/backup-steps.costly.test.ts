@@ -38,7 +38,7 @@ import { addDesktopFiles } from "../../support/desktop-files.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { KEYS, newBackup, RESTORED_INDEX, restoreOptions, TERM } from "./backup-files.js";
+import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "./backup-files.js";
 import { allParts, fakeClient, LEADER, type Parts, REVISION, type Store, servedFrom } from "./fake-client.js";
 
 function saveOptions(more: SaveBackupOptions = {}): SaveBackupOptions {
@@ -372,7 +372,7 @@ describe("restoring a backup", () => {
     const { snapshotId } = fromBinary(SnapshotDescriptorSchema, latest?.data ?? new Uint8Array());
     const reader = await snapshots.openRead(snapshotId);
     await using added = await KvStateMachine.open({ dir: temporaryFolder() });
-    await added.restore(RESTORED_INDEX, inChunks(Buffer.from(await reader.read(0, reader.sizeBytes)), 100));
+    await added.restore(INDEX, inChunks(Buffer.from(await reader.read(0, reader.sizeBytes)), 100));
     expect(await snapshotBytes(added)).toEqual(await snapshotBytes(store));
     await reader.close();
     const state = {
@@ -382,7 +382,6 @@ describe("restoring a backup", () => {
       last: storage.lastIndex(),
       snapshot: latest?.metadata,
       store: [store.appliedIndex, store.recordCount],
-      revision: store.revision,
       values: Array.from({ length: KEYS }, (_, at) => store.get(`key-${at}`)),
     };
     await log.close();
@@ -406,21 +405,20 @@ describe("restoring a backup", () => {
     const state = await stateOf(first);
     expect(state).toMatchObject({
       raft: {
-        hardState: { term: TERM, vote: 0n, commit: RESTORED_INDEX },
+        hardState: { term: TERM, vote: 0n, commit: INDEX },
         confState: { voters: [1n, 2n], learners: [] },
       },
       membership: {
-        index: RESTORED_INDEX,
+        index: INDEX,
+        pendingJumps: 1,
         confState: { voters: [1n, 2n] },
         addresses: [...members].map(([id, address]) => ({ id, address })),
       },
-      first: RESTORED_INDEX + 1n,
-      last: RESTORED_INDEX,
-      snapshot: { index: RESTORED_INDEX, term: TERM, confState: { voters: [1n, 2n] } },
-      store: [RESTORED_INDEX, BigInt(KEYS)],
+      first: INDEX + 1n,
+      last: INDEX,
+      snapshot: { index: INDEX, term: TERM, confState: { voters: [1n, 2n] } },
+      store: [INDEX, BigInt(KEYS)],
     });
-    // Clients of the old cluster may have seen revisions newer than the backup.
-    expect(state.revision).toBeGreaterThan(REVISION + 1_000_000n);
 
     const second = restoreOptions(join(folder, "second"), { members, id: 2n });
     for (const step of steps.keys()) {
@@ -449,8 +447,8 @@ describe("restoring a backup", () => {
     expect(outcomes).toEqual(new Set(["locked", "usage", "folderNotEmpty"]));
     expect(readdirSync(folder).toSorted()).toEqual(["backup", "node"]);
     expect(await stateOf(request)).toMatchObject({
-      store: [RESTORED_INDEX, BigInt(KEYS)],
-      last: RESTORED_INDEX,
+      store: [INDEX, BigInt(KEYS)],
+      last: INDEX,
     });
   });
 
@@ -461,7 +459,7 @@ describe("restoring a backup", () => {
     addDesktopFiles(data);
     const request = restoreOptions(data, { members });
     await restoreBackup(file, request);
-    expect(await stateOf(request)).toMatchObject({ last: RESTORED_INDEX });
+    expect(await stateOf(request)).toMatchObject({ last: INDEX });
   });
 
   test("rejects invalid or unsafe options and changes nothing", async () => {
@@ -477,7 +475,6 @@ describe("restoring a backup", () => {
     expect(await refusalOf({ id: 3n })).toMatch(/lists 1, 2 but not this node, 3/);
     expect(await refusalOf({ clusterId: "old" })).toMatch(/--reuse-cluster-id/);
     expect(await refusalOf({}, data, join(folder, "none"))).toMatch(/cannot be read/);
-    expect(await refusalOf({ restoredBefore: -1 })).toMatch(/restoredBefore must be/);
     expect(await refusalOf({ members: new Map([[1, "nowhere"]]) })).toMatch(/address of node 1/);
     expect(existsSync(data)).toBe(false);
     mkdirSync(data);
@@ -573,9 +570,9 @@ describe("restoring a backup", () => {
     expect(openIn(folder)).toEqual([]);
   });
 
-  test("requires free space of three times the backup's size", async () => {
+  test("requires free space of five times the backup's size", async () => {
     const { folder, file } = await newBackup();
-    const needed = 3 * (await servedFrom(file)).body.length;
+    const needed = 5 * (await servedFrom(file)).body.length;
     const real = await fileSystem.statfs(folder);
     // Later steps check the free space again.
     const free = [needed - 1, needed].map((bavail) => ({ ...real, bsize: 1, frsize: 1, bavail }));

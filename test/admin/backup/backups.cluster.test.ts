@@ -58,7 +58,7 @@ test("restoring a follower's backup keeps the state and drops the old learners",
   const restored = await Promise.all(
     members.map(async (at) => {
       const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId: "new" };
-      await restoreBackup(file, { ...options, members, restoredBefore: 0 });
+      await restoreBackup(file, { ...options, members });
       return startWords(at, options);
     }),
   );

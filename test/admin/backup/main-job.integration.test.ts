@@ -18,7 +18,7 @@ test("a new cluster that is restored from a backup has the keys that were writte
 
   const options = { clusterId: "restored", dataDir };
   const restored = await TestCluster.start(onTestFinished, 0, { spare: 1, overrides: options });
-  await restoreBackup(file, { ...options, id: 1, members: restored.addresses, restoredBefore: 0 });
+  await restoreBackup(file, { ...options, id: 1, members: restored.addresses });
   await restored.startNode(1n);
   const { entries } = await clientOf([restored.address(1n)]).range({});
   expect(entries.map(({ key, value }) => `${key}=${Buffer.from(value)}`)).toEqual(["before=saved"]);

@@ -1,8 +1,8 @@
-// No log index and no revision is used twice after a restore or a recovery, whatever the state machine.
+// No log index, term or revision is used twice after a restore or a recovery, whatever the state machine.
 
 import { cpSync } from "node:fs";
 import { join } from "node:path";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { recoverNode, reportSurvivor } from "../../../src/advanced.js";
 import {
@@ -16,6 +16,7 @@ import {
 } from "../../../src/index.js";
 import type { StateMachineSnapshot } from "../../../src/runtime.js";
 import { startPlacementCenter } from "../../../src/store/server.js";
+import { Random } from "../../../src/testing/time/random.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { clientOf } from "../../support/client.js";
 import { addressesFor, quickOptions, startNode, type TestAddress } from "../../support/nodes.js";
@@ -28,6 +29,8 @@ const PATIENT = { deadlineMs: 60_000 };
 interface Running {
   /** Returns a number that programs use as a fencing token. Except for the store, the letter is also the idempotency key. */
   add(letter: string): Promise<bigint>;
+  /** Returns the term that a task of the leader gets. The store has no such tasks, and returns its current term. */
+  term(): Promise<bigint>;
   letters(): Promise<string>;
   save(file: string): Promise<unknown>;
   close(): Promise<void>;
@@ -79,8 +82,19 @@ class CopyingMachine extends TextStateMachine {
   }
 }
 
-function lifeOf(node: EmbeddedNode<StateMachine>): Pick<Running, "save" | "close"> {
-  return { save: (file) => saveBackup(node, file), close: () => node.close() };
+/** Stores its index in 32 bits. */
+class NarrowMachine extends TextStateMachine {
+  override async restore(appliedIndex: bigint, body: AsyncIterable<Uint8Array>): Promise<void> {
+    await super.restore(BigInt.asUintN(32, appliedIndex), body);
+  }
+}
+
+function lifeOf(node: EmbeddedNode<StateMachine>): Pick<Running, "term" | "save" | "close"> {
+  return {
+    term: () => new Promise((resolve) => node.whileLeader(({ term }) => resolve(term))),
+    save: (file) => saveBackup(node, file),
+    close: () => node.close(),
+  };
 }
 
 function typed(machine: typeof database | typeof commandMachine): Start {
@@ -111,6 +125,7 @@ const store: Start = async ({ id, address }, place) => {
   const client = clientOf(address, PATIENT);
   return {
     add: async (letter) => (await client.set(letter, "")).revision,
+    term: async () => center.node.term,
     letters: async () => (await client.range({})).entries.map(({ key }) => key).join(""),
     save: (file) => saveBackup(client, file, PATIENT),
     close: () => client.close().then(() => center.close()),
@@ -125,7 +140,7 @@ async function clusterOf(start: Start, size: number) {
   const folder = (name: number | string): string => join(root, String(name));
   const run = (id: number, clusterId: string, dataDir = folder(id)): Promise<Running> =>
     start(at(id), { ...quickOptions(members), ...(size < 5 && { tickIntervalMs: 20 }), clusterId, dataDir });
-  const restore = (clusterId: string, more: { restoredBefore: number; keepIndex?: boolean }) =>
+  const restore = (clusterId: string, more: { keepIndex?: boolean } = {}) =>
     restoreBackup(folder("backup"), {
       ...more,
       dataDir: folder(clusterId),
@@ -136,38 +151,118 @@ async function clusterOf(start: Start, size: number) {
   return { at, folder, run, restore };
 }
 
+/** The data that a cluster left behind: its folder, and a backup that lacks its last write. */
+interface Remains {
+  readonly folder: string;
+  readonly backup: string;
+  readonly savedLetters: string;
+  readonly letters: string;
+}
+
+/** Makes a folder for the next cluster of a chain from an earlier one, and returns the letters that it holds. */
+type Step = (from: Remains, to: { dataDir: string; clusterId: string; at: TestAddress }) => Promise<string>;
+
+const STEPS: Readonly<Record<string, Step>> = {
+  async restore({ backup, savedLetters }, { at, ...place }) {
+    await restoreBackup(backup, { ...place, id: at.id, members: [at] });
+    return savedLetters;
+  },
+  async recovery({ folder, letters }, { dataDir, clusterId }) {
+    cpSync(folder, dataDir, { recursive: true });
+    await recoverNode(dataDir, { newClusterId: clusterId });
+    return letters;
+  },
+};
+
+const SEED = Number(process.env["CHAIN_SEED"] ?? 1);
+
 describe.each<[string, Start]>([
   ["a database", typed(database)],
   ["a command machine", typed(commandMachine)],
   ["the store", store],
   ["a state machine of the user", own(() => new TextStateMachine())],
-])("%s", (_, start) => {
-  test("issues higher numbers after each of several recoveries and restores, and remembers its keys", async () => {
-    const { folder, run, restore } = await clusterOf(start, 1);
-    const original = await run(1, "first");
-    const first = await original.add("a");
-    let issued = first;
-    const continues = async (node: Running, letter: string, letters: string): Promise<void> => {
-      const token = await node.add(letter);
-      expect(token).toBeGreaterThan(issued);
-      issued = await node.add(letter.toUpperCase());
-      if (start !== store) expect(await node.add("a"), "a retry").toBe(first);
-      expect((await node.letters()).replaceAll(/[A-Z]/g, "")).toBe(letters);
-      await node.close();
-    };
-    await original.save(folder("backup"));
-    await continues(original, "b", "ab");
-    for (const name of ["copy", "spare"]) cpSync(folder(1), folder(name), { recursive: true });
-    await continues(await run(1, "first"), "c", "abc");
+])("%s", (name, start) => {
+  test(`issues only higher numbers in a chain of restores and recoveries, and remembers its keys (seed ${SEED})`, async () => {
+    const { at, folder, run } = await clusterOf(start, 1);
+    const random = new Random(SEED).fork(name);
+    const chain: Remains[] = [];
+    const steps: string[] = [];
+    let issued = { token: 0n, term: 0n };
+    let first: bigint | undefined;
 
-    await recoverNode(folder("copy"), { newClusterId: "second" });
-    await continues(await run(1, "second", folder("copy")), "d", "abd");
-    await recoverNode(folder("copy"), { newClusterId: "third" });
-    await continues(await run(1, "third", folder("copy")), "e", "abde");
-    await recoverNode(folder("spare"), { newClusterId: "fourth", restoredBefore: 2 });
-    await continues(await run(1, "fourth", folder("spare")), "f", "abf");
-    await restore("fifth", { restoredBefore: 3 });
-    await continues(await run(1, "fifth", folder("fifth")), "g", "ag");
+    const serve = async (clusterId: string, before: string): Promise<void> => {
+      const [saved = "", lost = ""] = "abcdefghijklmnopqrstuvwxyz".slice(2 * chain.length);
+      const node = await run(1, clusterId, folder(clusterId));
+      const token = await node.add(saved);
+      const term = await node.term();
+      expect(token, steps.join()).toBeGreaterThan(issued.token);
+      expect(term, steps.join()).toBeGreaterThan(issued.term);
+      first ??= token;
+      if (start !== store) expect(await node.add("a"), "a retry").toBe(first);
+      expect(await node.letters(), steps.join()).toBe(before + saved);
+      const backup = folder(`${clusterId}.backup`);
+      await node.save(backup);
+      issued = { token: await node.add(lost), term };
+      await node.close();
+      chain.push({
+        folder: folder(clusterId),
+        backup,
+        savedLetters: before + saved,
+        letters: before + saved + lost,
+      });
+    };
+    const continueWith = async (step: string, from: Remains): Promise<void> => {
+      const clusterId = `cluster-${chain.length}`;
+      steps.push(`${step} of cluster ${chain.indexOf(from)}`);
+      const to = { dataDir: folder(clusterId), clusterId, at: at(1) };
+      await serve(clusterId, (await STEPS[step]?.(from, to)) ?? expect.fail());
+    };
+
+    await serve("cluster-0", "");
+    // Each step is made twice from the same data, which cannot know of the first time.
+    for (const step of random.shuffled(Object.keys(STEPS))) {
+      const from = random.pick(chain);
+      await continueWith(step, from);
+      await continueWith(step, from);
+    }
+    await continueWith(random.pick(Object.keys(STEPS)), chain.at(-1) ?? expect.fail());
+  });
+});
+
+describe("a clock that is behind", () => {
+  const start = own(() => new TextStateMachine());
+  const setClock = (wallClockMs: number): void => {
+    vi.useFakeTimers({ toFake: ["Date"], now: wallClockMs });
+    onTestFinished(() => void vi.useRealTimers());
+  };
+
+  test("the last jump is refused by a restore, a recovery and the first leader, but not with keepIndex", async () => {
+    const { at, folder, run, restore } = await clusterOf(start, 1);
+    await (await run(1, "first")).close();
+    await recoverNode(folder(1), { newClusterId: "second" });
+    const jumped = await run(1, "second");
+    await jumped.add("a");
+    await jumped.save(folder("backup"));
+    await jumped.close();
+    await restore("third");
+
+    setClock(Date.now() - 3_600_000);
+    const advice = /behind the data.*set the clock/;
+    await expect(restore("fourth")).rejects.toThrow(advice);
+    await expect(recoverNode(folder(1), { newClusterId: "fourth" })).rejects.toThrow(advice);
+    const place = { ...quickOptions([at(1)]), clusterId: "third", dataDir: folder("third") };
+    const failing = await startNode(at(1), { ...place, stateMachine: () => new TextStateMachine() });
+    expect((await failing.node.fatal).message).toMatch(advice);
+    await failing.close();
+    await restore("fourth", { keepIndex: true });
+    expect(await (await run(1, "fourth", folder("fourth"))).letters()).toBe("a");
+  });
+
+  test("any possible time is refused", async () => {
+    const { folder, run } = await clusterOf(start, 1);
+    await (await run(1, "first")).close();
+    setClock(5_000);
+    await expect(recoverNode(folder(1), { newClusterId: "second" })).rejects.toThrow(/1970.*set the clock/);
   });
 });
 
@@ -203,18 +298,26 @@ describe.each<[string, Start]>([
   });
 });
 
-describe("a state machine that cannot restore under another index", () => {
-  const start = own(() => new CopyingMachine());
+describe.each([
+  ["takes its index from the body", () => new CopyingMachine()],
+  ["has 32 bits for its index", () => new NarrowMachine()],
+])("a state machine that %s", (_, stateMachine) => {
+  const start = own(stateMachine);
+  const expectFailure = async (at: TestAddress, clusterId: string, dataDir: string): Promise<void> => {
+    const failing = await startNode(at, { ...quickOptions([at]), clusterId, dataDir, stateMachine });
+    expect((await failing.node.fatal).message).toContain("--keep-index");
+    await failing.close();
+  };
 
   test("names --keep-index after a restore, which then works", async () => {
-    const { folder, run, restore } = await clusterOf(start, 1);
+    const { at, folder, run, restore } = await clusterOf(start, 1);
     const original = await run(1, "first");
     await original.add("a");
     await original.save(folder("backup"));
     await original.close();
-    await restore("second", { restoredBefore: 0 });
-    await expect(run(1, "second", folder("second"))).rejects.toThrow("--keep-index");
-    await restore("third", { restoredBefore: 0, keepIndex: true });
+    await restore("second");
+    await expectFailure(at(1), "second", folder("second"));
+    await restore("third", { keepIndex: true });
     expect(await (await run(1, "third", folder("third"))).letters()).toBe("a");
   });
 
@@ -224,10 +327,7 @@ describe("a state machine that cannot restore under another index", () => {
     await original.add("a");
     await original.close();
     await recoverNode(folder(1), { newClusterId: "second" });
-    const place = { ...quickOptions([at(1)]), clusterId: "second", dataDir: folder(1) };
-    const failing = await startNode(at(1), { ...place, stateMachine: () => new CopyingMachine() });
-    expect((await failing.node.fatal).message).toContain("--keep-index");
-    await failing.close();
+    await expectFailure(at(1), "second", folder(1));
     expect((await runInProcess("recover", folder(1), "--confirm", "second", "--keep-index")).status).toBe(0);
     const kept = await run(1, "second");
     await kept.add("b");

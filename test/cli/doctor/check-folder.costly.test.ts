@@ -30,7 +30,7 @@ import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-file
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
 import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
-import { newBackup, RESTORED_INDEX, restoreOptions } from "../../admin/backup/backup-files.js";
+import { INDEX, newBackup, restoreOptions } from "../../admin/backup/backup-files.js";
 import { putRaw } from "../../raft/storage/stored-records.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../raft/storage/support.js";
 import { allowCommand, applyAll, inChunks, setCommand, snapshotBytes } from "../../store/kv/support.js";
@@ -40,7 +40,7 @@ import { temporaryFolder } from "../../support/temporary-folder.js";
 import { replace, systemError } from "../surroundings.js";
 
 /** The first index after the snapshot. */
-const NEXT = Number(RESTORED_INDEX) + 1;
+const NEXT = Number(INDEX) + 1;
 const quiet = () => {};
 /** The backup is restored only once, because copying is faster. */
 const original = temporaryFolder(afterAll);
@@ -68,7 +68,7 @@ async function replaceState(data: string, index: bigint): Promise<void> {
 async function ownState(data: string, owner: StateOwner): Promise<void> {
   const machine = await KvStateMachine.open({ dir: join(data, "kv") });
   machine.setStateOwner(owner);
-  await machine.restore(RESTORED_INDEX, inChunks(await snapshotBytes(machine), 4_096));
+  await machine.restore(INDEX, inChunks(await snapshotBytes(machine), 4_096));
   await machine.close();
 }
 
@@ -125,7 +125,7 @@ const FOLDERS: Readonly<
       removeSnapshots(data);
     },
     [
-      `problem state: it is missing and cannot be rebuilt: the log begins after ${RESTORED_INDEX}, and no snapshot covers the earlier entries`,
+      `problem state: it is missing and cannot be rebuilt: the log begins after ${INDEX}, and no snapshot covers the earlier entries`,
     ],
   ],
   "without a state folder or snapshot, which may belong to another program": [
@@ -134,7 +134,7 @@ const FOLDERS: Readonly<
       removeSnapshots(data);
     },
     [
-      `warning state: it is missing and cannot be rebuilt: the log begins after ${RESTORED_INDEX}, and no snapshot covers the earlier entries, unless another program keeps it elsewhere`,
+      `warning state: it is missing and cannot be rebuilt: the log begins after ${INDEX}, and no snapshot covers the earlier entries, unless another program keeps it elsewhere`,
     ],
   ],
   "of another program that keeps its state in its own folder": [
@@ -150,26 +150,22 @@ const FOLDERS: Readonly<
       await replaceState(data, 4n);
       removeSnapshots(data);
     },
-    [
-      `problem state: the state ends at 4, but the log begins after ${RESTORED_INDEX} and no snapshot covers the gap`,
-    ],
+    [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot covers the gap`],
   ],
   "whose state and only snapshot are behind the log": [
     async (data) => {
       await replaceState(data, 4n);
       removeSnapshots(data);
-      await addSnapshot(data, RESTORED_INDEX - 1n, "older.snap");
+      await addSnapshot(data, INDEX - 1n, "older.snap");
     },
-    [
-      `problem state: the state ends at 4, but the log begins after ${RESTORED_INDEX} and no snapshot covers the gap`,
-    ],
+    [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot covers the gap`],
   ],
   "without a snapshot, whose state is past the start of the log": [
     async (data) => {
       const log = await openLog(join(data, "log"), { clusterId: "new" });
       await log.append(writeOf(entriesOf(NEXT, NEXT + 1, 3), NEXT + 1, 3));
       await log.close();
-      await replaceState(data, RESTORED_INDEX + 2n);
+      await replaceState(data, INDEX + 2n);
       removeSnapshots(data);
     },
     [],
@@ -190,18 +186,18 @@ const FOLDERS: Readonly<
   ],
   "that has applied a snapshot that its log has not recorded yet": [
     async (data) => {
-      await replaceState(data, RESTORED_INDEX + 1n);
-      await addSnapshot(data, RESTORED_INDEX + 1n, "newer.snap");
+      await replaceState(data, INDEX + 1n);
+      await addSnapshot(data, INDEX + 1n, "newer.snap");
     },
     [],
   ],
   "whose state is ahead of both its log and its newest snapshot": [
     async (data) => {
-      await replaceState(data, RESTORED_INDEX + 2n);
-      await addSnapshot(data, RESTORED_INDEX + 1n, "newer.snap");
+      await replaceState(data, INDEX + 2n);
+      await addSnapshot(data, INDEX + 1n, "newer.snap");
     },
     [
-      `problem state: the state contains ${RESTORED_INDEX + 2n}, but the log ends at ${RESTORED_INDEX}: the files of two nodes are mixed, or the log has lost its end`,
+      `problem state: the state contains ${INDEX + 2n}, but the log ends at ${INDEX}: the files of two nodes are mixed, or the log has lost its end`,
     ],
   ],
   "with a valid, a half-written and a just deleted snapshot": [
@@ -240,7 +236,7 @@ const FOLDERS: Readonly<
       });
       await log.close();
     },
-    [`problem members: node 1 was removed at index ${RESTORED_INDEX}, so it does not start`],
+    [`problem members: node 1 was removed at index ${INDEX}, so it does not start`],
   ],
   ...Object.fromEntries(
     ["log/data-loss", "log/stores", "log/epoch", "skipped-entries.json", "diverged"].map((name) => [
@@ -249,9 +245,9 @@ const FOLDERS: Readonly<
     ]),
   ),
   "with the state of another node": [
-    (data) => replaceState(data, RESTORED_INDEX + 1n),
+    (data) => replaceState(data, INDEX + 1n),
     [
-      `problem state: the state contains ${RESTORED_INDEX + 1n}, but the log ends at ${RESTORED_INDEX}: the files of two nodes are mixed, or the log has lost its end`,
+      `problem state: the state contains ${INDEX + 1n}, but the log ends at ${INDEX}: the files of two nodes are mixed, or the log has lost its end`,
     ],
   ],
 };
@@ -262,7 +258,7 @@ test.each(Object.entries(FOLDERS))("checks a node %s", async (_, [change, says])
   expect(await complaintsAbout(data)).toEqual(says);
 });
 
-const STATE = `ok state: 5 keys as of index ${RESTORED_INDEX}; all pages and checksums are correct`;
+const STATE = `ok state: 5 keys as of index ${INDEX}; all pages and checksums are correct`;
 
 test("reports every part of a stopped node and leaves nothing open or locked", async () => {
   const data = await restoredNode();
@@ -277,7 +273,7 @@ test("reports every part of a stopped node and leaves nothing open or locked", a
     "ok lock: no process uses it",
     "ok identity: node 1 of cluster new, format version 3",
     `ok checksums: log: 4 entries up to ${NEXT + 3}, term 7, commit ${NEXT + 1}; all pages and checksums are correct`,
-    `ok members: voters 1, as of index ${RESTORED_INDEX}`,
+    `ok members: voters 1, as of index ${INDEX}`,
     "ok snapshot: a.snap: index 6, 8 bytes, the checksum is correct",
     STATE,
   ]);

@@ -62,7 +62,7 @@ test("a view follows a restore to a new id, unless its client names the old one"
   await saveBackup(first, file, PATIENT);
   await first.close();
   const restored = { dataDir, clusterId: "other" };
-  await restoreBackup(file, { ...restored, id: 1, members: [{ id: 1, address }], restoredBefore: 0 });
+  await restoreBackup(file, { ...restored, id: 1, members: [{ id: 1, address }] });
   await (await start(restored)).commands.write([["a", MINE]]);
   expect(await free()).toEqual(["+a"]);
   await expect(pinned()).rejects.toThrow("create a new client");

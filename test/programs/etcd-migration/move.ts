@@ -43,7 +43,7 @@ export async function move(sandbox: Sandbox, commandMain: string, withUsers: boo
     `--members=${addresses.map((address, other) => `${other + 1}=${address}`).join(",")}`,
   ];
   const restore = (file: string, at: number, ...flags: readonly string[]): Promise<string> =>
-    command("snapshot", "restore", file, ...identity(at), "--restored-before=0", ...flags);
+    command("snapshot", "restore", file, ...identity(at), ...flags);
 
   step("1. do a dry run while etcd runs");
   const rehearsal = join(sandbox.dir, "rehearsal.db");

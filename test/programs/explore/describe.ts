@@ -19,10 +19,12 @@ export function describeMessage({
   to,
   entries,
   context,
+  snapshot,
   ...rest
 }: Message): string {
   const words = [`${MessageType[msgType]} ${from}>${to}`];
   for (const [name, value] of Object.entries(rest)) if (value) words.push(`${name}=${value}`);
+  if (snapshot?.metadata) words.push(`snapshot=${snapshot.metadata.index}/${snapshot.metadata.term}`);
   if (context.length > 0) words.push(`context=${Buffer.from(context).toString("hex")}`);
   if (entries.length > 0) words.push(`[${entries.map(describeEntry).join(", ")}]`);
   return words.join(" ");

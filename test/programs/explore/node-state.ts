@@ -1,11 +1,12 @@
 // A group has far more states than any of its nodes. So each state of a node is stored once, with the transitions that were taken
 // from it, and the core runs only when a state gets an input for the first time.
 
-import { type Message, NO_LIMIT, type ReadState, type StateRole } from "../../../src/raft/core/index.js";
+import type { Message, ReadState, StateRole } from "../../../src/raft/core/index.js";
 import { checkInvariants } from "../../../src/raft/core/raft/invariants.js";
 import { describeEntry, describeMessage } from "./describe.js";
 import { fingerprint, numberOf } from "./fingerprint.js";
-import { type Disk, FIRST_INDEX, type Input, Replica, type Work, withEntries } from "./replica.js";
+import { entriesIn, entriesOf } from "./jumps.js";
+import { type Disk, type Input, Replica, type Work, withEntries } from "./replica.js";
 import type { Scenario } from "./scenarios.js";
 
 /** Work that waits for its turn. */
@@ -92,20 +93,24 @@ function followedBy(rebuild: () => Replica, input: Input): () => Replica {
   };
 }
 
-function stateOf({ id, node, disk, writes }: Replica, key: number, rebuild: () => Replica): NodeState {
+function stateOf(
+  { id, node, disk, writes, snapshot }: Replica,
+  key: number,
+  rebuild: () => Replica,
+): NodeState {
   checkInvariants(node.raft);
   const { log, role, term, tracker } = node.raft;
   const { incoming, outgoing } = tracker.conf.voters;
-  const entries = log.entriesFrom(log.firstIndex(), NO_LIMIT, { canAsync: false, purpose: "other" });
+  const compacted = entriesIn(snapshot);
   const pending = writes[0]?.entries ?? [];
   return {
     key,
     id,
     role: role.kind,
     term: Number(term),
-    log: entries.map(describeEntry),
-    durableLog: disk.entries.map(describeEntry),
-    committed: Number(log.committed) + 1 - FIRST_INDEX,
+    log: [...compacted, ...entriesOf(node)],
+    durableLog: [...entriesIn(disk.snapshot), ...disk.entries.map(describeEntry)],
+    committed: compacted.length + Number(log.committed + 1n - log.firstIndex()),
     voters: [incoming, outgoing].filter(({ size }) => size > 0).map((half) => half.ids().map(Number)),
     disk,
     tornDisk: pending.length === 0 ? undefined : withEntries(disk, pending),

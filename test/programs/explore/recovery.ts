@@ -1,5 +1,5 @@
 // A group that is stuck violates no safety property. So the faults of an end state are lifted, and its nodes only tick: they must
-// elect a leader, finish any joint change, and apply that leader's whole log.
+// elect a leader, finish any joint change or jump, and apply that leader's whole log.
 
 import { randomIntOf } from "../../../src/web/playground/story/arguments.js";
 import { Violation } from "./guarantees.js";
@@ -27,6 +27,7 @@ export function checkRecovery(world: World): void {
   };
   for (let tick = 0; tick < MAX_TICKS; tick++) {
     for (const { id } of replicas) handle(id, ({ node }) => node.tick());
+    if (world.states.scenario.jumps) for (const { id } of replicas) handle(id, continueJump);
     for (const { to, work } of queue) {
       handle(to, (replica) => replica.perform(work));
       requireEnd(queue.length);
@@ -37,9 +38,16 @@ export function checkRecovery(world: World): void {
   throw new Violation("recovery", `the members do not agree after ${MAX_TICKS} ticks without faults`);
 }
 
+/** A snapshot that is still unanswered after a tick was lost. */
+function continueJump(replica: Replica): void {
+  const { node } = replica;
+  for (const id of node.raft.tracker.ids()) node.reportSnapshot(id, "failure");
+  replica.jump();
+}
+
 function leadsAll(leader: Replica, replicas: readonly Replica[]): boolean {
   const { role, term, log, tracker } = leader.node.raft;
-  if (role.kind !== "leader" || tracker.conf.voters.isJoint()) return false;
+  if (role.kind !== "leader" || leader.mustJump || tracker.conf.voters.isJoint()) return false;
   return replicas
     .map(({ node }) => node.raft)
     .filter(({ id }) => tracker.get(id) !== undefined)

@@ -14,7 +14,11 @@ import {
   RawNode,
   type ReadState,
   type Ready,
+  type Snapshot,
 } from "../../../src/raft/core/index.js";
+import { snapshotPosition } from "../../../src/raft/core/messages.js";
+import { mayJump } from "../../../src/raft/core/raft/election/jump.js";
+import { passesForkGuard, snapshotOfJump } from "./jumps.js";
 import type { Scenario } from "./scenarios.js";
 
 /** Index 1 is the bootstrap's. */
@@ -23,6 +27,8 @@ export const FIRST_INDEX = 2;
 /** What survives a crash. */
 export interface Disk {
   readonly hardState: HardState;
+  /** That of a jump. The entries follow it. */
+  readonly snapshot: Snapshot | undefined;
   readonly entries: readonly Entry[];
   readonly applied: bigint;
   readonly confState: ConfState;
@@ -38,13 +44,13 @@ export interface Output {
   readonly reads: ReadState[];
 }
 
-interface Write extends Pick<Ready, "number" | "entries" | "hardState"> {
+interface Write extends Pick<Ready, "number" | "snapshot" | "entries" | "hardState"> {
   readonly persistedMessages: Message[];
 }
 
 export function bootstrappedDisk({ voters, learners = [] }: Scenario): Disk {
   const confState = newConfState({ voters: voters.map(BigInt), learners: learners.map(BigInt) });
-  return { hardState: newHardState(1n, 0n, 1n), entries: [], applied: 1n, confState };
+  return { hardState: newHardState(1n, 0n, 1n), snapshot: undefined, entries: [], applied: 1n, confState };
 }
 
 export class Replica {
@@ -54,7 +60,10 @@ export class Replica {
   /** Scenarios decide when a node campaigns, so random timeouts would only multiply the states. */
   randomInt = (min: number, _max: number): number => min;
   private readonly storage: MemoryStorage;
-  private readonly unapplied: Entry[] = [];
+  /** The snapshot that the log begins with, and the one that the state machine has restored. */
+  snapshot: Snapshot | undefined;
+  restored: Snapshot | undefined;
+  private readonly unapplied: (Entry | Snapshot)[] = [];
   /** A hard state that changes only the commit index waits for the next write. */
   private deferred: HardState | undefined = undefined;
   private output: Output = { work: [], reads: [] };
@@ -65,6 +74,8 @@ export class Replica {
     public disk: Disk,
   ) {
     this.storage = MemoryStorage.withConfState(disk.confState);
+    this.install(disk.snapshot);
+    this.restored = disk.snapshot;
     this.storage.append(disk.entries);
     this.storage.setHardState(disk.hardState);
     this.node = new RawNode(
@@ -85,7 +96,7 @@ export class Replica {
 
   handle(input: Input): Output {
     input(this);
-    while (this.node.hasReady()) this.take(this.node.ready());
+    this.takeAll();
     const { output } = this;
     this.output = { work: [], reads: [] };
     return output;
@@ -95,19 +106,45 @@ export class Replica {
   perform(work: Work): void {
     if (work === "flush") this.flush();
     else if (work === "apply") this.apply();
-    else this.node.step(work);
+    else if (!this.scenario.jumps || passesForkGuard(this.node, work, this.disk.confState, this.restored))
+      this.node.step(work);
+  }
+
+  /** Whether the group has yet to jump, as far as this node knows. It then appends no command. */
+  get mustJump(): boolean {
+    return this.scenario.jumps === true && this.restored === undefined;
+  }
+
+  jump(): void {
+    const { node } = this;
+    if (!this.mustJump || !mayJump(node.raft)) return;
+    node.restoreAsLeader(snapshotOfJump(node, this.disk.confState));
+    this.takeAll();
+    node.resumeLeadership();
+  }
+
+  private install(snapshot: Snapshot | undefined): void {
+    if (snapshot === undefined) return;
+    this.snapshot = snapshot;
+    this.storage.applySnapshot(snapshot);
+    this.storage.snapshot = () => snapshot;
+  }
+
+  private takeAll(): void {
+    while (this.node.hasReady()) this.take(this.node.ready());
   }
 
   private take(ready: Ready): void {
-    const { number, entries, hardState = this.deferred, mustSync } = ready;
+    const { number, snapshot, entries, hardState = this.deferred, mustSync } = ready;
     const { work, reads } = this.output;
     work.push(...ready.messages);
     reads.push(...ready.readStates);
+    this.install(snapshot);
     this.storage.append(entries);
     this.node.advanceAppendAsync(ready);
     this.deferred = mustSync ? undefined : hardState;
     if (mustSync) {
-      this.writes.push({ number, entries, hardState, persistedMessages: [] });
+      this.writes.push({ number, snapshot, entries, hardState, persistedMessages: [] });
       work.push("flush");
     }
     (this.writes.at(-1)?.persistedMessages ?? work).push(...ready.persistedMessages);
@@ -120,6 +157,12 @@ export class Replica {
   private flush(): void {
     const write = this.writes.shift();
     if (write === undefined) throw new Error("there is nothing to flush");
+    const { snapshot } = write;
+    if (snapshot !== undefined) {
+      this.disk = { ...this.disk, snapshot, entries: [], applied: snapshotPosition(snapshot).index };
+      this.unapplied.push(snapshot);
+      this.output.work.push("apply");
+    }
     this.disk = {
       ...withEntries(this.disk, write.entries),
       hardState: write.hardState ?? this.disk.hardState,
@@ -131,11 +174,17 @@ export class Replica {
   private apply(): void {
     const entry = this.unapplied.shift();
     if (entry === undefined) throw new Error("there is nothing to apply");
+    if (!("entryType" in entry)) {
+      this.restored = entry;
+      this.node.advanceApplyTo(snapshotPosition(entry).index);
+      return;
+    }
     const confState =
       entry.entryType === EntryType.EntryNormal
         ? this.disk.confState
         : this.node.applyConfChange(decodeConfChange(entry.entryType, entry.data));
-    if (!this.scenario.replaysLog) this.disk = { ...this.disk, applied: entry.index, confState };
+    if (!this.scenario.replaysLog && entry.index > this.disk.applied)
+      this.disk = { ...this.disk, applied: entry.index, confState };
     this.node.advanceApplyTo(entry.index);
   }
 }

@@ -65,8 +65,6 @@ export class Backups {
         cluster.clusterId,
         "--members",
         members,
-        "--restored-before",
-        "0",
       ];
       const { status, error } = await this.operator.run(["snapshot", "restore", this.path, ...target]);
       if (status !== 0) throw new Violation(`the backup cannot be restored: ${error?.message}`);
@@ -86,7 +84,7 @@ export class Backups {
     replicas.delete(group);
     // The group gets back the words that it has split off since.
     ledger.setBack.push(group);
-    const args = ["group", "restore", `${group}`, this.path, "--restored-before", "0"];
+    const args = ["group", "restore", `${group}`, this.path];
     const { status } = await this.operator.run(args, disturbance);
     if (status !== 0) return;
     ledger.doomed.delete(group);

@@ -5,6 +5,7 @@ import { type RestoredMember, withRestoredLog } from "../../../src/admin/backup/
 import { storeFormat } from "../../../src/admin/backup/store-format.js";
 import type { SnapshotInfo } from "../../../src/gen/raftnode/admin_pb.js";
 import type { KvStoreState } from "../../../src/gen/records/store_pb.js";
+import type { EntryId } from "../../../src/raft/core/log/raft-log.js";
 import { SnapshotDownloads } from "../../../src/server/services/snapshot-download.js";
 import { readSnapshot } from "../../../src/store/kv/disk/kv-snapshot-format.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
@@ -12,7 +13,7 @@ import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
-import type { Observation } from "./observation.js";
+import type { Observation, Run } from "./observation.js";
 import { digestAt, digestOf } from "./state-digest.js";
 
 const TIMEOUT_MS = 5_000;
@@ -24,8 +25,6 @@ interface SavedStore {
 }
 
 export interface Backup extends SavedStore {
-  /** The number of clusters so far, including the one that was backed up. */
-  readonly clusters: number;
   /** Reports to the invariants of the backed-up cluster, which know its state. */
   readonly observe: (observation: Observation) => void;
 }
@@ -36,6 +35,8 @@ export class ClusterLineage {
   /** Values that clients rely on to be unique. */
   readonly issued = new Set<string>();
   clusters = 0;
+  /** The highest index and term of a command in any cluster so far. */
+  reached: EntryId = { index: 0n, term: 0n };
 }
 
 export interface BackupWorld extends CallWorld {
@@ -69,7 +70,7 @@ export class BackupClient {
 
   async #save(host: Host): Promise<void> {
     const { observe, count, violated, acknowledgedRevision } = this.world;
-    const { clusters, backups } = this.lineage;
+    const { backups } = this.lineage;
     const least = acknowledgedRevision();
     const response = await callHost(this.world, this.random, host, TIMEOUT_MS, save);
     count(response.kind === "ok" ? "backup" : "backup lost");
@@ -80,7 +81,7 @@ export class BackupClient {
       violated("backups contain all acknowledged writes", what);
     }
     // A store that earlier versions may write to has weaker guarantees.
-    if (commandFormat === NEWEST_COMMAND_FORMAT) backups.push({ ...response.value, clusters, observe });
+    if (commandFormat === NEWEST_COMMAND_FORMAT) backups.push({ ...response.value, observe });
   }
 }
 
@@ -100,20 +101,21 @@ async function save({ node, clock }: Up): Promise<SavedStore> {
   return { info, pieces, state };
 }
 
-/**
- * Creates the folder of a member of a new cluster. Its store must equal the backed-up one, except for the revision and the lease
- * checkpoints. The caller closes the returned store.
- */
-export async function restore(dir: string, member: RestoredMember, backup: Backup): Promise<KvStateMachine> {
-  const { info, pieces, state, observe } = backup;
+/** Creates the folder of a member of a new cluster. The caller closes the returned store. */
+export async function restore(
+  dir: string,
+  member: RestoredMember,
+  { info, pieces }: Backup,
+): Promise<KvStateMachine> {
   const body = { path: "backup", info, body: () => inPieces(pieces) };
-  const format = storeFormat(member.restoredBefore);
-  await withRestoredLog(dir, member, (restoreGroup) => restoreGroup(0n, body, format, () => {}));
-  const machine = await KvStateMachine.open({ dir: `${dir}/kv` });
-  const run = { id: member.nodeId, number: 0 };
+  await withRestoredLog(dir, member, (restoreGroup) => restoreGroup(0n, body, storeFormat(), () => {}));
+  return KvStateMachine.open({ dir: `${dir}/kv` });
+}
+
+/** A store that has just jumped must equal the backed-up one, except for the revision and the lease checkpoints. */
+export function checkJumped(run: Run, machine: KvStateMachine, { info, state, observe }: Backup): void {
   const digest = digestOf(machine, digestAt(machine, machine.revision), state.revision);
   observe({ type: "restoredStateIs", run, appliedIndex: info.index, digest });
-  return machine;
 }
 
 async function* inPieces(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Array> {

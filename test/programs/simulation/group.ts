@@ -10,7 +10,7 @@ import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Scheduler } from "../../../src/testing/time/scheduler.js";
 import type { Trace } from "../../../src/testing/time/trace.js";
-import { type Backup, BackupClient, type ClusterLineage, restore } from "./backups.js";
+import { type Backup, BackupClient, type ClusterLineage, checkJumped, restore } from "./backups.js";
 import { isOfBootstrap, otherMembers, writeInitialState } from "./bootstraps.js";
 import { Application } from "./client/applications.js";
 import { Connections } from "./client/connections.js";
@@ -29,7 +29,7 @@ import type { Machine } from "./machine.js";
 import { Nemesis } from "./nemesis.js";
 import type { Network } from "./network/network.js";
 import { Wiring } from "./network/transport.js";
-import type { Observation, Observer } from "./observation.js";
+import type { Observation, Observer, Run } from "./observation.js";
 import { Operator } from "./operator.js";
 import { DeliveredChanges, type StoreCopy } from "./store-copy.js";
 import type { Swarm } from "./swarm.js";
@@ -68,18 +68,20 @@ export class Group {
   readonly #flood: Flood | undefined;
   readonly #memberships: Membership[] = [];
   #repairedAtMs: number | undefined;
+  /** The backup that the group began with, and the revision after its furthest jump so far. */
+  #restored: { readonly backup: Backup; origin: bigint } | undefined;
 
   constructor(
     private readonly world: GroupWorld,
     private readonly random: Random,
     /** Undefined if this is the only group. */
     private readonly number: number | undefined,
-    private readonly lineage: ClusterLineage,
+    lineage: ClusterLineage,
   ) {
     const { swarm, network } = world;
     this.#wiring = new Wiring(network, swarm.inEnvelopes);
     lineage.clusters += 1;
-    const ledger = new Ledger(lineage.issued);
+    const ledger = new Ledger(lineage);
     this.#observers = Object.entries(INVARIANTS).map(([name, invariant]) => [name, invariant(ledger)]);
     const inside = {
       ...world,
@@ -185,9 +187,9 @@ export class Group {
   async beginWith(backup: Backup): Promise<void> {
     const ids = this.#firstIds();
     const members = new Map(ids.map((id) => [id, addressOf(id)]));
-    const restoredBefore = this.lineage.clusters - 1 - backup.clusters;
+    this.#restored = { backup, origin: backup.state.revision };
     for (const nodeId of ids) {
-      const member = { nodeId, members, restoredBefore, clusterId: CLUSTER_ID };
+      const member = { nodeId, members, clusterId: CLUSTER_ID };
       const machine = await this.#newHost().prepare((dir) => restore(dir, member, backup));
       if (nodeId === ids[0]) this.#takeOver(machine);
       await machine.close();
@@ -394,7 +396,17 @@ export class Group {
     }
   }
 
+  /** Several leaders may jump, and the last one goes furthest. No command is applied before its jump. */
+  #followJump(run: Run, machine: KvStateMachine): void {
+    if (this.#restored === undefined || machine.origin <= this.#restored.origin) return;
+    this.#restored.origin = machine.origin;
+    this.history.count("jump");
+    checkJumped(run, machine, this.#restored.backup);
+    this.#observe({ type: "restored", machine });
+  }
+
   #observe(observation: Observation): void {
+    if (observation.type === "installed") this.#followJump(observation.run, observation.machine);
     if (this.world.swarm.oddBootstrap !== undefined && isOfBootstrap(observation)) return;
     if (observation.type === "membership") this.#memberships.push(observation.membership);
     for (const [name, observer] of this.#observers) {

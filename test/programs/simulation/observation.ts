@@ -80,6 +80,8 @@ export type Observation =
   | { readonly type: "issued"; readonly what: string }
   /** The store starts with existing data. */
   | { readonly type: "restored"; readonly machine: KvStateMachine }
+  /** A node has restored a snapshot. */
+  | { readonly type: "installed"; readonly run: Run; readonly machine: KvStateMachine }
   | { readonly type: "stateIs"; readonly run: Run; readonly appliedIndex: LogIndex; readonly digest: string }
   /** The state that a node reads at a retained revision. */
   | { readonly type: "revisionIs"; readonly run: Run; readonly revision: bigint; readonly digest: string }

@@ -67,8 +67,10 @@ export function observedMachine(
       await machine.restore(appliedIndex, body);
       note(`restored ${appliedIndex}`);
       tookEffect("restored state");
+      observe({ type: "installed", run, machine });
       stateIs();
     },
+    bodyAfterJump: (body, index) => machine.bodyAfterJump(body, index),
     spaceChanged: (state) => machine.spaceChanged(state),
     watchStateFailure: (listener) => machine.watchStateFailure(listener),
     close: () => machine.close(),

@@ -33,6 +33,7 @@ test.each([
   ["other initial members", [1, 2]],
   ["moving replicas", [1, 2]],
   ["splitting groups", [1, 2]],
+  ["restored backups", [1, 2]],
   ["fast failovers", [1]],
   ["fetched states", [1]],
   ["sleeping groups", [2]],

@@ -93,7 +93,6 @@ test.each(["in memory", "on disk"])(
       members,
       clusterId: "restored",
       dataDir: join(folder, "restored"),
-      restoredBefore: 0,
     });
     const restored = await start("restored", new Map());
     expect(await restored.write("a", KEY)).toEqual(first);

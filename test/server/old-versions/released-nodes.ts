@@ -23,7 +23,7 @@ export async function restored(release: Release, name: string): Promise<Place> {
   const place = { dataDir: join(temporaryFolder(), "node"), clusterId: "restored" };
   const restore = name.startsWith("group") ? restoreClusterBackup : restoreBackup;
   const members = [{ id: 1, address: "127.0.0.1:7001" }];
-  await restore(releasedFolder(release, `${name}.backup`), { ...place, id: 1, members, restoredBefore: 0 });
+  await restore(releasedFolder(release, `${name}.backup`), { ...place, id: 1, members });
   return place;
 }
 

@@ -22,7 +22,7 @@ async function backUp(cluster: TestCluster, client: PlacementClient) {
     rmSync(cluster.dataDir(1n), { recursive: true });
     const members = new Map([[1n, cluster.address(1n)]]);
     const started = { dataDir: cluster.dataDir(1n), id: 1n, clusterId: "test", members };
-    await restoreBackup(file, { ...started, reuseClusterId: true, restoredBefore: 0 });
+    await restoreBackup(file, { ...started, reuseClusterId: true });
     await cluster.startNode(1n);
   };
 }
@@ -44,7 +44,7 @@ test("a client writes nothing to a rehearsal at its only address, but follows th
   const restore = async (clusterId: string, rehearsal: boolean) => {
     await cluster.stopNode(1n);
     const place = { clusterId, dataDir: join(temporaryFolder(), "data") };
-    await restoreBackup(file, { ...place, id: 1n, members: cluster.addresses, rehearsal, restoredBefore: 0 });
+    await restoreBackup(file, { ...place, id: 1n, members: cluster.addresses, rehearsal });
     overrides = place;
     await cluster.startNode(1n);
   };
@@ -64,7 +64,6 @@ test("a node that was restored from a snapshot of etcd tells clients that it is 
   const dataDir = cluster.dataDir(1n);
   rmSync(dataDir, { recursive: true });
   await restoreBackup(file, {
-    restoredBefore: 0,
     dataDir,
     id: 1n,
     clusterId: "test",

@@ -483,7 +483,7 @@ test("a backup includes the users", async () => {
   rmSync(cluster.dataDir(1n), { recursive: true });
   const members = new Map([[1n, cluster.address(1n)]]);
   const started = { dataDir: cluster.dataDir(1n), id: 1n, clusterId: "test", members };
-  await restoreBackup(file, { ...started, reuseClusterId: true, restoredBefore: 0 });
+  await restoreBackup(file, { ...started, reuseClusterId: true });
   await cluster.startNode(1n);
   await cluster.leader();
   const app = await login("app");

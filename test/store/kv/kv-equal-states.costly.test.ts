@@ -20,6 +20,7 @@ import {
   encodeTimeMark,
   encodeTxn,
 } from "../../../src/store/kv/commands/kv-command.js";
+import { SKIPPED_REVISIONS } from "../../../src/store/kv/commands/kv-restores.js";
 import { bodyForNewStore, readSnapshot } from "../../../src/store/kv/disk/kv-snapshot-format.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
 import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/store/kv/kv-limits.js";
@@ -83,6 +84,16 @@ function viewOf(machine: KvStateMachine, since = 0n) {
   return { from, changes, states, lives, counts, format: commandFormats.allowed };
 }
 
+/** Gives `machine` the state of `source`, as it is after a restore or a recovery. */
+async function jump(
+  machine: KvStateMachine,
+  source: KvStateMachine,
+  distance = 1_800_000_000_000_000n,
+): Promise<void> {
+  const index = source.appliedIndex + distance;
+  await machine.restore(index, bodyForNewStore(inChunks(await snapshotBytes(source), 30), index));
+}
+
 test("a store behaves the same after a restart or a snapshot install", async () => {
   await fc.assert(
     fc.property(steps(40), steps(40), async (before, after) => {
@@ -140,7 +151,7 @@ test("clearing or restoring a store leaves nothing of its old state", async () =
   for (const machine of [cleared, installed]) {
     await applyOne(machine, encodeAllowFormat(NEWEST_COMMAND_FORMAT));
     for (const data of [...commands("old"), encodeCompact(1n)]) await applyOne(machine, data);
-    await machine.restore(machine.appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(machine), 500)));
+    await jump(machine, machine);
   }
   await cleared.clear();
   await installed.restore(0n, inChunks(await snapshotBytes(fresh), 500));
@@ -164,16 +175,20 @@ test("a store restored from a backup behaves the same, with shifted revisions", 
         await first.apply([], 3n);
         await run(first, before);
         const base = first.revision;
-        await restored.restore(
-          first.appliedIndex,
-          bodyForNewStore(inChunks(await snapshotBytes(first), 700)),
-        );
+        await jump(restored, first);
+        // Keeps those ids apart from the revisions too.
+        for (const machine of [first, restored]) await machine.apply([], machine.appliedIndex + 1_000n);
+        // An id that the store assigns is the index, plus 10^9 for each number that records skipped revisions.
+        const skippedIds = BigInt(restored.restoredRevisions.length) * SKIPPED_REVISIONS;
+        const movedIds = restored.appliedIndex - first.appliedIndex + skippedIds;
         const leftOut = restored.revision - base;
         const results = await run(first, after);
         const others = await run(restored, after, (known) => (known > base ? known + leftOut : known));
-        const named = (number: bigint) =>
-          number > base + leftOut && number < 2n * leftOut ? number - leftOut : number;
-        const atBase = (number: bigint) => (number === base + leftOut ? base : named(number));
+        const isRevision = (number: bigint) => number >= base + leftOut && number <= restored.revision;
+        const isNewId = (number: bigint) =>
+          number > restored.revision + 500n && number > movedIds && number < 2n * movedIds;
+        const atBase = (number: bigint) =>
+          number - (isRevision(number) ? leftOut : 0n) - (isNewId(number) ? movedIds : 0n);
         const opened = (result: string) => decodeResult(Uint8Array.from(Buffer.from(result, "hex")));
         expect(others.map((result) => withNumbers(opened(result), atBase))).toEqual(
           results.map((result) => withNumbers(opened(result), (number) => number)),
@@ -202,13 +217,12 @@ async function restoredStores() {
     encodeSet("a/1", Buffer.from("1"), { leaseId: 7n }),
   ];
   for (const data of commands) await applyOne(first, data);
-  const { appliedIndex } = first;
-  await restored.restore(appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(first), 30)));
+  await jump(restored, first);
   await restored.close();
   const reopened = await open(dirs[1] ?? "");
   const body = await snapshotBytes(reopened);
-  await received.restore(appliedIndex, inChunks(body, 30));
-  await again.restore(appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(received), 30)));
+  await received.restore(reopened.appliedIndex, inChunks(body, 30));
+  await jump(again, received, 1_000_000n);
   const all = [reopened, received, again];
   onTestFinished(async () => void (await Promise.all([first, ...all].map((machine) => machine.close()))));
   return all;
@@ -236,28 +250,31 @@ test("all keys count as newer than a revision that a restore has undone", async 
       return found.map(Number).join("");
     };
     expect(await relations(1n)).toBe("10001000");
-    expect(await relations(5n)).toBe("01010101");
+    for (const lost of [5n, 5_000_000_000n, machine.revision - 1n])
+      expect(await relations(lost)).toBe("01010101");
     expect(await relations(machine.revision)).toBe("01100110");
     expect(await deleteUnchanged(5n)).toMatchObject({ refused: true, deleted: 0n });
     expect(await deleteUnchanged(machine.revision)).toMatchObject({ refused: false, deleted: 1n });
   }
 });
 
-test("restoredBefore gives the same body as a chain of restores", async () => {
-  const [restored] = await restoredStores();
-  if (restored === undefined) throw new Error("none");
-  const backup = await snapshotBytes(restored);
-  const collected = async (body: AsyncIterable<Uint8Array>) => {
-    const chunks = [];
-    for await (const chunk of body) chunks.push(Uint8Array.from(chunk));
-    return hex(Buffer.concat(chunks));
-  };
-  let next = bodyForNewStore(inChunks(backup, 30));
-  for (let before = 0; before < 3; before += 1) {
-    const expected = await collected(next);
-    expect(await collected(bodyForNewStore(inChunks(backup, 30), before))).toBe(expected);
-    next = bodyForNewStore(inChunks(Buffer.from(expected, "hex"), 30));
-  }
+test("a key that was written between two quick restores keeps its revision for conditions", async () => {
+  const [machine] = await restoredStores();
+  if (machine === undefined) throw new Error("none");
+  const { revision: value } = await applyOne(machine, encodeSet("b", Buffer.from("1")));
+  await jump(machine, machine, 1_000_000n);
+  const txn = create(TxnRequestSchema, { compare: [{ key: "b", target: { case: "modRevision", value } }] });
+  expect((await applyOne(machine, encodeTxn(txn))).txn?.succeeded).toBe(true);
+});
+
+test("a write that is retried after a restore takes effect once", async () => {
+  const [machine] = await restoredStores();
+  if (machine === undefined) throw new Error("none");
+  const writeId = create(WriteIdSchema, { clientId: Buffer.alloc(16, 1), sequence: 1n });
+  const write = encodeSet("b", Buffer.from("1"), { writeId });
+  const first = await applyOne(machine, write);
+  await jump(machine, machine, 123_456_000_000n);
+  expect(await applyOne(machine, write)).toEqual(first);
 });
 
 test("every field of the store's state survives further commands and a restart", async () => {
@@ -284,7 +301,7 @@ test("every field of the store's state survives further commands and a restart",
   // The first client's session expires.
   await machine.apply([], machine.appliedIndex + BigInt(MAX_SESSION_IDLE_ENTRIES));
   await applyOne(machine, set(2, machine.revision));
-  await machine.restore(machine.appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(machine), 500)));
+  await jump(machine, machine);
   await applyOne(machine, encodeSet("later", Buffer.from("1")));
   await applyOne(machine, encodeMemberChange({ id: 1n, change: { case: "promote", value: true } }));
   await applyOne(machine, encodeTimeMark(1n));

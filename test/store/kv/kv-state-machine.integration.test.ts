@@ -69,8 +69,11 @@ describe("commands", () => {
     const { commandFormats } = machine;
     expect([commandFormats.allowed, machine.origin]).toEqual([1, 0n]);
     await applyAll(machine, [{ index: 1n, term: 1n, data: commandFormats.allow(commandFormats.newest) }]);
-    await machine.restore(1n, bodyForNewStore(inChunks(await snapshotBytes(machine), 100), 1));
-    expect([commandFormats.allowed, machine.origin]).toEqual([NEWEST_COMMAND_FORMAT, 2_000_000_000n]);
+    await machine.restore(
+      2_000_000n,
+      bodyForNewStore(inChunks(await snapshotBytes(machine), 100), 2_000_000n),
+    );
+    expect([commandFormats.allowed, machine.origin]).toEqual([NEWEST_COMMAND_FORMAT, 2_000_000n]);
   });
 
   test("a snapshot includes the history, but a restore into a new cluster drops it", async () => {
@@ -79,7 +82,7 @@ describe("commands", () => {
     const body = await snapshotBytes(machine);
     await machine.restore(3n, inChunks(body, 100));
     expect(entriesAt(machine, 1n)).toEqual(["a=1 v1"]);
-    await machine.restore(3n, bodyForNewStore(inChunks(body, 100)));
+    await machine.restore(2_000_000n, bodyForNewStore(inChunks(body, 100), 2_000_000n));
     expect(entriesAt(machine, machine.revision)).toEqual(["a=2 v2"]);
     for (const revision of [1n, 2n]) expect(() => entriesAt(machine, revision)).toThrow("was compacted");
   });

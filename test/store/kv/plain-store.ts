@@ -92,8 +92,9 @@ export class PlainStore {
   leases: ReadonlyMap<bigint, number> = new Map();
   compactedRevision = 0n;
   commandFormat = 1;
-  /** The number of revisions and lease ids skipped by restores from backups. */
+  /** The number of revisions before the first of `states`. */
   leftOut = 0n;
+  skippedLeaseIds = 0n;
 
   get revision(): bigint {
     return this.leftOut + BigInt(this.states.length - 1);
@@ -145,7 +146,7 @@ export class PlainStore {
         requireSense(value.ttlMs >= 1_000);
         let { leaseId } = value;
         if (draft.leases.has(leaseId)) return { refused: true, leaseId };
-        for (let free = index + this.leftOut; leaseId === 0n; free += 1n)
+        for (let free = index + this.skippedLeaseIds; leaseId === 0n; free += 1n)
           if (!draft.leases.has(free)) leaseId = free;
         draft.leases.set(leaseId, Number(value.ttlMs));
         return { leaseId };

@@ -48,7 +48,6 @@ async function restoreFrom(version: string): Promise<string> {
     clusterId: "old",
     members,
     reuseClusterId: true,
-    restoredBefore: 0,
   });
   return folder;
 }

@@ -553,7 +553,7 @@ describe("a login", () => {
     tokens.push(...loginsOf(lost));
     expect(valid(lost, tokens)).toEqual(["root", undefined, "root", "u", "v"]);
 
-    await restored.restore(index, bodyForNewStore(inChunks(backup, 700)));
+    await restored.restore(index + 1_000_000n, bodyForNewStore(inChunks(backup, 700), index + 1_000_000n));
     const atFirst = valid(restored, tokens);
     await change(restored, later);
     const nobody = tokens.map(() => undefined);

@@ -332,7 +332,7 @@ test("the backup of a state in memory can be replayed, and restored into tables"
   await expect(replay(file, { ...options, machine: inTables(broken) })).rejects.toThrow("no exchange rate");
 
   const dataDir = join(temporaryFolder(), "restored");
-  await restoreBackup(file, { id: 1, members, clusterId: "restored", dataDir, restoredBefore: 0 });
+  await restoreBackup(file, { id: 1, members, clusterId: "restored", dataDir });
   // A second run of the migration would throw.
   for (const machine of [inTables(), inTables(broken)]) {
     await using replica = await start(machine, dataDir, "restored");

@@ -31,7 +31,7 @@ export interface EtcdRestoreRequest extends RestoredMember {
   readonly dryRun: boolean;
   /** Marks the folder, so that no client of another cluster switches to it. */
   readonly rehearsal?: boolean;
-  /** True if etcd accepted writes after the snapshot. */
+  /** True if etcd, or a store that was imported from the snapshot, accepted writes after it. */
   readonly outdated: boolean | undefined;
   readonly onProgress: OnProgress;
 }
@@ -42,9 +42,6 @@ interface OpenSnapshot {
   readonly survey: Survey;
   readonly onStep: OnStep;
 }
-
-/** The folder needs space for the snapshot and the state, beside the converted file. */
-const SPACE_PER_CONVERTED_BYTE = 3n;
 
 /** Returns false for the backup of a state machine that uses bbolt itself. @throws BackupError if the file cannot be opened */
 export async function isEtcdSnapshot(path: string): Promise<boolean> {
@@ -69,10 +66,6 @@ export async function restoreEtcdSnapshot(path: string, request: EtcdRestoreRequ
   const target = await emptyTarget(request.dataDir);
   if (request.dryRun) return requireImportable(path, await verifyEtcdSnapshot(path, onProgress));
   await requireKnownAge(path, request);
-  // Normally the store continues exactly where etcd stopped. If other clusters have used later revisions, it skips them.
-  const restoredBefore = request.restoredBefore + Number(request.outdated === true);
-  const format = storeFormat(Math.max(restoredBefore - 1, 0));
-  const restoredBody = restoredBefore === 0 ? (body: AsyncIterable<Uint8Array>) => body : format.restoredBody;
   return buildFolder(target, async (folder) => {
     const converted = join(folder, "converted");
     const summary = await withSnapshot(path, folder, onProgress, async (snapshot) => {
@@ -82,9 +75,10 @@ export async function restoreEtcdSnapshot(path: string, request: EtcdRestoreRequ
     });
     const backup = await BackupFile.open(converted);
     try {
-      await requireFreeSpace(folder, backup.info.sizeBytes * SPACE_PER_CONVERTED_BYTE);
-      await withRestoredLog(folder, { ...request, restoredBefore }, (restoreGroup) =>
-        restoreGroup(0n, backup, { ...format, restoredBody }, onProgress),
+      const member = { ...request, losesWrites: request.outdated === true };
+      await requireFreeSpace(folder, backup.info.sizeBytes, member);
+      await withRestoredLog(folder, member, (restoreGroup) =>
+        restoreGroup(0n, backup, storeFormat(), onProgress),
       );
     } finally {
       await backup.close();
@@ -98,7 +92,7 @@ export async function restoreEtcdSnapshot(path: string, request: EtcdRestoreRequ
 
 /** Only a running etcd writes a file with a checksum, so clients may have seen later revisions. */
 async function requireKnownAge(path: string, request: EtcdRestoreRequest): Promise<void> {
-  if (request.outdated !== undefined || request.rehearsal === true || request.restoredBefore > 0) return;
+  if (request.outdated !== undefined || request.rehearsal === true) return;
   const file = await BoltFile.open(path);
   await file.close();
   if (!file.hasChecksum) return;

@@ -5,13 +5,13 @@
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import type { Logger } from "../../../util/logger.js";
 import { snapshotPosition } from "../../core/messages.js";
+import { lacksJump } from "../../core/raft/election/jump.js";
 import type { RawNode } from "../../core/raw-node.js";
-import type { LogIndex, Term } from "../../core/types.js";
+import { type LogIndex, minOf, type Term } from "../../core/types.js";
 import { BOOTSTRAP_INDEX, isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { MessageHooks } from "../message-hooks.js";
 import { asksForVote } from "../message-kinds.js";
-import { isJumpBetween } from "../snapshots/skipped-indexes.js";
 import type { Standing } from "./standing.js";
 
 export interface ForkGuardParts {
@@ -65,13 +65,12 @@ export class ForkGuard implements MessageHooks {
     if (standing.isForked && node.raft.log.applied > this.#stuckAt) standing.rejoined();
   }
 
-  /**
-   * Whether the core would elect a candidate that lacks this replica's jump. This replica could acknowledge none of its entries, so a
-   * leader that needs its vote would never commit, and never jump itself.
-   */
-  #wouldFork({ index, logTerm }: Message): boolean {
-    const { log } = this.parts.node.raft;
-    return isJumpBetween(index, log.committed) && log.isUpToDate(index, logTerm);
+  /** A jump records its index as that of the membership, which is only known here once the state machine has restored it. */
+  #wouldFork(request: Message): boolean {
+    const { raft } = this.parts.node;
+    const { pendingJumps, index } = this.parts.peers.membership;
+    const { committed } = raft.log;
+    return lacksJump(raft, request, pendingJumps === undefined ? minOf(index, committed) : committed);
   }
 
   #firstConflict(message: Message): LogIndex | undefined {

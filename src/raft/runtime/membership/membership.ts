@@ -29,7 +29,7 @@ export interface Membership {
   readonly addresses: ReadonlyMap<NodeId, string>;
   /** Identifies the group's initial members and state. Absent if the group's log records none. */
   readonly bootstrapId?: bigint;
-  /** @internal Set from a recovery until the group has jumped beyond the indexes of its lost writes. See `indexAfterJumps`. */
+  /** @internal Set from a restore or a recovery until the group has jumped (`IndexJump`). Only version 0.15.0 has set more than 1. */
   readonly pendingJumps?: number;
 }
 

@@ -1,6 +1,7 @@
 // The hooks that this package's own state machines have beside the public `StateMachine`. No entry point exports them. The runtime
 // looks for them on every machine, so it also honours them on a user's.
 
+import type { LogIndex } from "../../core/types.js";
 import type { SpaceState } from "./log.js";
 import type { StateMachine } from "./state-machine.js";
 
@@ -32,11 +33,10 @@ export interface MachineHooks {
   readonly reuseRestoreBuffer?: boolean | undefined;
 
   /**
-   * Returns the body of a snapshot as the group continues with it after a recovery. A machine with this hook is trusted to restore it
-   * under a higher index. If absent, the body is unchanged, and the node first tries whether the machine can do that.
-   * @param jumps see `indexAfterJumps`
+   * Returns the body of a snapshot as the group continues with it at `index`, after a restore or a recovery, or `body` itself if
+   * nothing changes. A machine with this hook is trusted to restore it under that index. Any other one is tried first.
    */
-  bodyAfterJump?(body: AsyncIterable<Uint8Array>, jumps: number): AsyncIterable<Uint8Array>;
+  bodyAfterJump?(body: AsyncIterable<Uint8Array>, index: LogIndex): AsyncIterable<Uint8Array>;
 
   /** Called when disk space becomes short or sufficient again. The state machine may then keep less data that is not replicated. */
   spaceChanged?(state: SpaceState): void;

@@ -99,7 +99,7 @@ function createRequests(
   const { id, stateMachine } = options;
   const evaluate = evaluateHookOf(stateMachine);
   // Reads wait for a jump, or their callers would get a position from which they cannot continue. A follower leaves that to its
-  // leader, which never jumps if it runs an older version.
+  // leader.
   const holdsReads = (): boolean =>
     peers.membership.pendingJumps !== undefined && (context.isLeader || context.leaderId === undefined);
   return new Requests(context, {

@@ -23,7 +23,7 @@ export interface KeyComparison {
 
 export interface ComparedStore {
   readonly reader: KvReader;
-  /** The first revision after each restore from a backup. */
+  /** The revisions that restores and recoveries have skipped. */
   readonly restoredRevisions: readonly bigint[];
 }
 

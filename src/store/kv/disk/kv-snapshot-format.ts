@@ -12,16 +12,19 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import {
   KvLeaseSchema,
+  KvSessionSchema,
   KvSnapshotHeaderSchema,
   KvSnapshotTrailerSchema,
   type KvStoreState,
 } from "../../../gen/records/store_pb.js";
+import type { LogIndex } from "../../../raft/core/types.js";
 import type { SnapshotSink } from "../../../raft/runtime/ports/snapshot-store.js";
+import { FIXED_JUMP } from "../../../raft/runtime/snapshots/jump-clock.js";
 import { verifiedBody } from "../../../raft/storage/state/row-checksum.js";
 import { describeFault, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { crc32 } from "../../../util/checksum.js";
 import { binaryString } from "../../../util/rows.js";
-import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
+import { withSkipped } from "../commands/kv-restores.js";
 import { commandFormatProblem, hasFeature } from "../kv-formats.js";
 import { withoutLogins } from "../metadata/auth.js";
 import {
@@ -232,26 +235,31 @@ export async function findSnapshotDamage(body: AsyncIterable<Uint8Array>): Promi
   }
 }
 
+/** Whether a snapshot with this index can hold a state that names `savedAt`. Version 0.15.0 has jumped without changing that. */
+export function isIndexOfState(index: LogIndex, savedAt: LogIndex): boolean {
+  return index === savedAt || index >= savedAt + FIXED_JUMP;
+}
+
 /**
  * Rewrites a snapshot body for a store that is restored from it. The old store kept running after the snapshot, so its clients
  * know revisions and changes that the new one never had. Therefore:
- * - The new store skips more revisions than the old one can have used.
+ * - The revision continues at the new index, which is more than the old store can have used.
+ * - Sessions move with the index, so that they do not count as idle.
  * - The history is dropped, so that a client with an earlier revision must read again.
  * - Leases cannot be renewed, so that their holders notice too.
  * - Logins end, because a change that ended one may be lost, or its revision may be reused.
  *
- * Every member must start from the same state, whichever version of the command restores it, so the backup's command format
- * decides: format 1 has no users and skips nothing, and leases stay unchanged before format 4.
+ * Command format 1 has no users and skips no revision, and leases stay unchanged before format 4.
  *
- * @param restoredBefore how often the store was restored since the body was made, each time using up more revisions. The result
- *   is the same as if each restore had used a backup of the previous one.
+ * @param index the log index at which the new store continues
  */
 export async function* bodyForNewStore(
   body: AsyncIterable<Uint8Array>,
-  restoredBefore = 0,
+  index: LogIndex,
 ): AsyncGenerator<Uint8Array> {
   const arena = new RecordArena();
   let endsLeases = false;
+  let skippedIndexes = 0n;
   /** The buffered part of the next frame. Undefined once no further frame needs changing. */
   let head: Buffer | undefined = Buffer.alloc(0);
   for await (const chunk of body) {
@@ -268,10 +276,13 @@ export async function* bodyForNewStore(
       if (kind === HEADER) {
         const header = fromBinary(KvSnapshotHeaderSchema, payload);
         endsLeases = hasFeature(header.state?.commandFormat ?? 0, "linkedSessions");
-        if (header.state !== undefined) stateForNewStore(header.state, restoredBefore);
+        skippedIndexes = index - (header.state?.appliedIndex ?? 0n);
+        if (header.state !== undefined) stateForNewStore(header.state, index);
         yield frame(HEADER, toBinary(KvSnapshotHeaderSchema, header));
-      } else if (kind === LEASE && endsLeases) {
-        yield frame(LEASE, restoredLease(payload, arena));
+      } else if (kind === LEASE) {
+        yield frame(LEASE, endsLeases ? restoredLease(payload, arena) : payload);
+      } else if (kind === SESSION) {
+        yield frame(SESSION, movedSession(payload, skippedIndexes, arena));
       } else if (kind !== CHANGES) {
         yield head;
         head = undefined;
@@ -282,15 +293,25 @@ export async function* bodyForNewStore(
   }
 }
 
-function stateForNewStore(state: KvStoreState, restoredBefore: number): void {
+function stateForNewStore(state: KvStoreState, index: LogIndex): void {
+  state.appliedIndex = index;
   if (state.commandFormat <= 1) return;
   state.auth = withoutLogins(state.auth);
   state.members = [];
   state.revisionTimes = [];
-  for (let time = 0; time <= restoredBefore; time += 1) {
-    state.revision += SKIPPED_REVISIONS;
-    if (hasFeature(state.commandFormat, "linkedSessions")) state.restoredRevisions.push(state.revision);
-  }
+  const last = state.revision;
+  // A store that was imported from etcd may have any revision.
+  state.revision = last < index ? index : last + index;
+  if (hasFeature(state.commandFormat, "linkedSessions"))
+    state.restoredRevisions = withSkipped(state.restoredRevisions, last, state.revision);
+}
+
+function movedSession(payload: Buffer, skippedIndexes: bigint, arena: RecordArena): Buffer {
+  const { id, encoded } = readMetadata("session", payload);
+  const key = metadataKey({ kind: "session", id });
+  const session = fromBinary(KvSessionSchema, verifiedBody("the snapshot", key, encoded));
+  session.lastIndex += skippedIndexes;
+  return Buffer.concat([id, encodeRecord(key, toBinary(KvSessionSchema, session), arena)]);
 }
 
 function restoredLease(payload: Buffer, arena: RecordArena): Buffer {

@@ -2,7 +2,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
-import { isIndexOfState } from "../../../raft/runtime/snapshots/skipped-indexes.js";
 import { copyAndSwap } from "../../../raft/storage/lmdb/copy-and-swap.js";
 import { encodeRow } from "../tables/buffered-table.js";
 import { type ChangePage, PAGE_CODEC, positionKey } from "../tables/change-pages.js";
@@ -10,7 +9,7 @@ import { DELETION_CODEC, VERSION_CODEC, versionKey } from "../tables/codecs.js";
 import { RecordArena } from "../tables/kv-record-codec.js";
 import type { StoredRow } from "../tables/rows.js";
 import { storedKey } from "../tables/stored-keys.js";
-import { KvSnapshotInvalid, readSnapshot } from "./kv-snapshot-format.js";
+import { isIndexOfState, KvSnapshotInvalid, readSnapshot } from "./kv-snapshot-format.js";
 import { KvStore } from "./kv-store.js";
 
 export const INCOMING_PREFIX = "incoming";

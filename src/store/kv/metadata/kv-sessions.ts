@@ -16,7 +16,7 @@ import {
   type SessionVerdict,
   type WriteId as SessionWriteId,
 } from "../../../protocol/sessions.js";
-import { SKIPPED_INDEXES } from "../../../raft/runtime/snapshots/skipped-indexes.js";
+import { FIXED_JUMP } from "../../../raft/runtime/snapshots/jump-clock.js";
 import {
   CLIENT_ID_BYTES,
   MAX_KEPT_RESULT_BYTES,
@@ -33,7 +33,7 @@ const LIMITS: SessionLimits = {
   maxSessions: MAX_SESSIONS,
   maxBytes: MAX_SESSION_BYTES,
   maxIdleEntries: MAX_SESSION_IDLE_ENTRIES,
-  skippedIndexes: SKIPPED_INDEXES,
+  skippedIndexes: FIXED_JUMP,
   maxResults: MAX_SESSION_RESULTS,
   // The limits on the number and size of results bound a session already.
   maxBytesPerSession: Number.POSITIVE_INFINITY,

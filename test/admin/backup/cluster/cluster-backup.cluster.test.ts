@@ -101,18 +101,7 @@ test("the CLI saves groups from several processes and restores them on new ones"
   const restored: Process[] = [];
   for (const at of addresses) {
     const data = temporaryFolder();
-    const restore = [
-      "restore",
-      backup,
-      "--data",
-      data,
-      "--id",
-      `${at.id}`,
-      ...members,
-      "--restored-before",
-      "0",
-      "--cluster-id",
-    ];
+    const restore = ["restore", backup, "--data", data, "--id", `${at.id}`, ...members, "--cluster-id"];
     expect(await snapshot(...restore, "shards")).toMatch(/^2: .*--reuse-cluster-id/);
     expect(await snapshot(...restore, "restored", "--dry-run")).toMatch(/^0: .*\nvoters 1, 2: groups 1, 2\n/);
     expect(await snapshot(...restore, "restored")).toMatch(/^0: /);
@@ -311,7 +300,7 @@ test("through a tunnel, the groups of its node are saved, and other commands say
     ["leader balance", 1, needs],
     ["leader transfer 1", 1, needs],
     ["group delete 1 --confirm shards", 1, needs],
-    [`group restore 3 ${backup} --from-group 1 --restored-before 0`, 1, needs],
+    [`group restore 3 ${backup} --from-group 1`, 1, needs],
   ] as const) {
     const ended = await runInProcess(...command.split(" "), "-e", "tunnel:1");
     expect([ended.status, ended.lines.join("\n") + ended.notes], command).toEqual([

@@ -33,7 +33,7 @@ async function clusterWithBackup() {
 test("a group is rolled back to a backup, repeatedly, also on a process that missed its deletion", async () => {
   const { first, second, backup } = await clusterWithBackup();
   const restore = async (...args: readonly string[]): Promise<string> => {
-    const options = ["-e", first.at.address, "--deadline-ms", "20000", "--restored-before", "0"];
+    const options = ["-e", first.at.address, "--deadline-ms", "20000"];
     const { status, lines, notes } = await runInProcess("group", "restore", ...args, ...options);
     return `${status}: ${lines.join("\n")}${notes}`;
   };
@@ -78,7 +78,7 @@ test("a change feed does not resume across any of several restores of a typed gr
     await group().commands.add(undefined, patient);
     const after = group().node.applied;
     await host.deleteGroup(7);
-    await restoreIntoCluster({ endpoints: at.address, ...patient }, file, { id: 7, restoredBefore: 0 });
+    await restoreIntoCluster({ endpoints: at.address, ...patient }, file, { id: 7 });
     await expect(group().changes({ after }).next(), round).rejects.toMatchObject({
       name: "ChangesCompacted",
     });
@@ -88,7 +88,7 @@ test("a change feed does not resume across any of several restores of a typed gr
 
 test("an interrupted restore resumes, and keeps the writes made meanwhile", async () => {
   const { first, second, access, backup } = await clusterWithBackup();
-  const copy = { id: 9, fromGroup: 1, restoredBefore: 0 };
+  const copy = { id: 9, fromGroup: 1 };
   const stop = new AbortController();
   const onProgress = ({ step }: { readonly step: string }): void => void (step === "copied" && stop.abort());
   await expect(
@@ -126,7 +126,6 @@ test("a parent that applies its split again leaves the restored group alone", as
   await only.host.deleteGroup(child);
   await restoreIntoCluster({ endpoints: at.address, deadlineMs: 20_000 }, file, {
     id: child,
-    restoredBefore: 0,
   });
   await only.host.close();
   const again = await start(at, only.dataDir);
@@ -145,7 +144,6 @@ test("a group that runs the store continues with later revisions", async () => {
   });
   await restoreIntoCluster({ endpoints: at.address, deadlineMs: 20_000 }, (await newBackup()).file, {
     id: 3,
-    restoredBefore: 0,
   });
   expect(host.group(3)?.stateMachine.revision).toBeGreaterThan(BigInt(KEYS));
 });

@@ -97,16 +97,15 @@ describe("a restored etcd snapshot", () => {
     expect((await root.kv.range({ key: Buffer.from("leased/moved") })).count).toBe(0n);
   });
 
-  test.each([{ outdated: true }, { restoredBefore: 1 }])(
-    "ends watches and leases with %o",
-    async (options) => {
-      const root = await logIn(await serve("3.4", options), "root");
-      const { header } = await root.kv.put({ key: Buffer.from("new") });
-      expect(header?.revision).toBe(1_000_000_000n + LAST_REVISION + 1n);
-      expect(await firstEvent(root, LAST_REVISION + 1n)).toBe("compacted");
-      expect(await renew(root, 7n)).toBe(0n);
-    },
-  );
+  test("ends watches and leases, and skips revisions, if it is outdated", async () => {
+    const startedAt = BigInt(Date.now()) * 1_000n;
+    const api = await serve("3.4", { outdated: true });
+    const root = await logIn(api, "root");
+    const { header } = await root.kv.put({ key: Buffer.from("new") });
+    expect(header?.revision).toBeGreaterThan(startedAt);
+    expect(await firstEvent(root, LAST_REVISION + 1n)).toBe("compacted");
+    expect(await renew(root, 7n)).toBe(0n);
+  });
 
   test("writes revision 2 first if the snapshot was empty", async () => {
     const api = connect(await serve("empty"));
@@ -234,6 +233,6 @@ test("a snapshot that a running etcd has saved is restored only if it is known w
     "--cluster-id",
     "new",
   ];
-  const flags = [...node, "--restored-before", "0", "--no-outdated"];
+  const flags = [...node, "--no-outdated"];
   expect(await runInProcess("snapshot", "restore", file, ...flags)).toMatchObject({ status: 0 });
 });

@@ -21,7 +21,6 @@ import { READ_BYTES } from "../../../../src/raft/storage/snapshots/snapshot-file
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
-import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { crc32 } from "../../../../src/util/checksum.js";
 import { callInMemory } from "../../../cli/called-nodes.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
@@ -31,7 +30,7 @@ import { startStore } from "../../../store/cluster.js";
 import { clientOf } from "../../../support/client.js";
 import { openFiles } from "../../../support/open-files.js";
 import { words } from "../../../support/words.js";
-import { INDEX, KEYS, newBackup, RESTORED_INDEX, restoreOptions, TERM } from "../backup-files.js";
+import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "../backup-files.js";
 
 /** Builds the first frame of a body: kind, length, checksum and payload. */
 function headerOnly(header: MessageInitShape<typeof KvSnapshotHeaderSchema>): Buffer {
@@ -272,22 +271,18 @@ test("a node can be restored from a snapshot file in a data folder", async () =>
   const membership = { members: [{ id: 1n, address: "127.0.0.1:1" }] };
   expect(backup).toMatchObject({
     kind: "node",
-    info: { index: RESTORED_INDEX, term: TERM, clusterId: "", membership },
+    info: { index: INDEX, term: TERM, clusterId: "", membership },
   });
   await backup.close();
   expect((await SnapshotFiles.open(join(folder, "first", "snapshots"))).latest()?.metadata?.index).toBe(
-    RESTORED_INDEX,
+    INDEX,
   );
 
   const data = join(folder, "second");
   await restoreBackup(own, restoreOptions(data));
   const { center } = await startStore({ clusterId: "new", dataDir: data, members: undefined });
   expect(center.store.recordCount).toBe(BigInt(KEYS));
-  // A sole voter campaigns at once.
-  expect(center.node.status()).toMatchObject({
-    term: TERM + 1n,
-    firstIndex: RESTORED_INDEX + (RESTORED_INDEX - INDEX) + 1n,
-  });
+  await center.node.readIndex({ deadlineMs: 30_000 });
   const client = clientOf(formatAddress(center.address));
   // Other nodes use the origin to check that they were restored the same way.
   const { stateOrigin } = await client.metrics(formatAddress(center.address));
@@ -359,7 +354,7 @@ test("snapshot restore honours --members and --reuse-cluster-id", async () => {
   const restore = async (id: string, clusterId: string, ...options: readonly string[]) => {
     const node = ["--id", id, "--data", join(folder, id), "--members", "1=a:1,2=b:1"];
     const { status, lines } = await runInProcess(
-      ...words`snapshot restore ${file} --cluster-id ${clusterId} --restored-before 0 --json`,
+      ...words`snapshot restore ${file} --cluster-id ${clusterId} --json`,
       ...node,
       ...options,
     );
@@ -378,25 +373,4 @@ test("snapshot restore honours --members and --reuse-cluster-id", async () => {
   ]);
   expect(await restore("2", "new")).toMatchObject([0, { nodeId: "2", clusterId: "new", members }]);
   expect(await restore("3", "new")).toEqual([2]);
-});
-
-test("--restored-before starts above the revisions of earlier restores", async () => {
-  const { folder, file } = await newBackup();
-  const started = [];
-  for (const before of ["0", "1", "2"]) {
-    const data = join(folder, before);
-    const node = ["--id", "1", "--data", data, "--members", "1=a:1", "--cluster-id", "new"];
-    const { status, lines } = await runInProcess(
-      ...words`snapshot restore ${file} --restored-before ${before}`,
-      ...node,
-    );
-    expect(status).toBe(0);
-    expect(lines.join("\n")).toContain(`--restored-before ${Number(before) + 1}`);
-    const store = await KvStateMachine.open({ dir: join(data, "kv") });
-    started.push(store.revision);
-    await store.close();
-  }
-  const [first = 0n] = started;
-  expect(first).toBeGreaterThan(1_000_000n);
-  expect(started).toEqual([first, 2n * first - BigInt(KEYS), 3n * first - 2n * BigInt(KEYS)]);
 });

@@ -5,6 +5,7 @@ import { boundedMemory } from "./bounded-memory.js";
 import { commitRule } from "./commit-rule.js";
 import { durability } from "./durability.js";
 import { electionSafety } from "./election-safety.js";
+import { growingNumbers } from "./growing-numbers.js";
 import { leaderAppendOnly } from "./leader-append-only.js";
 import { leaderCompleteness } from "./leader-completeness.js";
 import { logMatching } from "./log-matching.js";
@@ -37,4 +38,5 @@ export const INVARIANTS: Readonly<Record<string, Invariant>> = {
   "results match the model": modelResults,
   "refusals are final": refusalsAreFinal,
   "unique values": uniqueValues,
+  "indexes and terms grow across restores": growingNumbers,
 };

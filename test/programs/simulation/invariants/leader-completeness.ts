@@ -5,9 +5,8 @@ import type { Invariant } from "../observation.js";
 export const leaderCompleteness: Invariant = (ledger) => (observation) => {
   if (observation.type !== "becameLeader") return undefined;
   const { run, term, firstIndex, lastIndex, termAt } = observation;
-  for (let index = ledger.highest; index >= firstIndex; index -= 1n) {
-    const decision = ledger.at(index);
-    if (decision === undefined || decision.knownInTerm >= term) continue;
+  for (const [index, decision] of ledger.decisions) {
+    if (index < firstIndex || decision.knownInTerm >= term) continue;
     if (index > lastIndex) {
       return `leader ${run.id} of term ${term} lacks entry ${index}, committed in term ${decision.knownInTerm}`;
     }

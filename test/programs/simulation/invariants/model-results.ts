@@ -76,8 +76,8 @@ function asOf({ states, leftOut }: PlainStore, revision: bigint): PlainStore {
 
 /** Builds the model from a restored store. Earlier revisions are never read, so they get the same state. */
 function asFound(machine: KvStateMachine): Partial<PlainStore> {
-  const { revision, restoredRevisions, compactedRevision, commandFormats } = machine;
-  const leftOut = BigInt(restoredRevisions.length) * SKIPPED_REVISIONS;
+  const { revision, origin, restoredRevisions, compactedRevision, commandFormats } = machine;
+  const leftOut = origin === 0n ? 0n : origin - 1n;
   const { entries } = readRange(
     machine,
     create(RangeRequestSchema, { range: { range: { case: "prefix", value: "" } } }),
@@ -88,6 +88,7 @@ function asFound(machine: KvStateMachine): Partial<PlainStore> {
     leases: new Map([...machine.leases].map(({ id, ttlMs }) => [id, ttlMs])),
     commandFormat: commandFormats.allowed,
     leftOut,
+    skippedLeaseIds: BigInt(restoredRevisions.length) * SKIPPED_REVISIONS,
     compactedRevision,
   };
 }

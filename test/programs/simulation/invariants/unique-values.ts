@@ -3,7 +3,7 @@
 import type { Invariant } from "../observation.js";
 
 export const uniqueValues: Invariant =
-  ({ issued }) =>
+  ({ lineage: { issued } }) =>
   (observation) => {
     if (observation.type !== "issued") return undefined;
     const { what } = observation;

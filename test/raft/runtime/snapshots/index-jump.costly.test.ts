@@ -3,11 +3,13 @@
 import { describe, expect, test } from "vitest";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import { asksForVote } from "../../../../src/raft/runtime/message-kinds.js";
+import { EARLIEST_CLOCK_MS } from "../../../../src/raft/runtime/snapshots/jump-clock.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
 import { ELECTION_MS, Group, type Station, TICK_MS } from "../../../support/node-harness.js";
 import { bytesOf, NotebookMachine } from "../../../support/node-machine.js";
 
-const JUMP = 1_000_000_000_000n;
+/** The microseconds at which the time of day of a `ManualClock` begins. */
+const JUMP = BigInt(EARLIEST_CLOCK_MS) * 1_000n;
 
 /** Returns a group as `recover` leaves it. If it has a voter to spare, that one lacks the last command. */
 async function recovered(ids: readonly NodeId[]): Promise<Group> {
@@ -97,7 +99,7 @@ async function killAtStep(ids: readonly NodeId[], step: number, downTicks: numbe
   expect(first, where).toEqual([...new Set(first)]);
   expect(first, where).toEqual(expect.arrayContaining([...acknowledged.values()]));
   for (const other of others) expect(other, where).toEqual(first);
-  for (const index of acknowledged.keys()) expect(index / JUMP, where).toBe(1n);
+  for (const index of acknowledged.keys()) expect(index, where).toBeGreaterThan(JUMP);
   for (const { node } of group.stations)
     expect([node.failure, node.isQuarantined], where).toEqual([undefined, false]);
   return true;

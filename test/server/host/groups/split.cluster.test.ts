@@ -4,7 +4,6 @@ import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { type ApplyContext, MemoryStateMachine } from "../../../../src/raft/runtime/memory-state-machine.js";
-import { SKIPPED_INDEXES } from "../../../../src/raft/runtime/snapshots/skipped-indexes.js";
 import { childIdOf } from "../../../../src/server/host/groups/child-id.js";
 import { runInProcess } from "../../../cli/recorded-output.js";
 import { addressesFor, startHost } from "../../../support/nodes.js";
@@ -162,12 +161,13 @@ test("a group that is first split off after a recovery skips the indexes of its 
   await voter.host.close();
   rmSync(obstacle);
   const ids = ["--confirm", "shards", "--new-cluster-id", "recovered"];
-  const recovery = await runInProcess("recover", voter.dataDir, ...ids, "--restored-before", "1");
+  const recoveredAt = BigInt(Date.now()) * 1_000n;
+  const recovery = await runInProcess("recover", voter.dataDir, ...ids);
   expect(recovery.status, recovery.notes).toBe(0);
   const recovered = await start(voter.at, voter.dataDir, "recovered");
   await recovered.host.group(1)?.write("b");
   const { index = 0n } = (await recovered.host.group(child)?.write("y")) ?? {};
-  expect(index / SKIPPED_INDEXES).toBe(2n);
+  expect(index).toBeGreaterThan(recoveredAt);
   expect(wordsOf(recovered)).toEqual([
     ["a", "b"],
     ["z", "y"],

@@ -184,7 +184,7 @@ test("a client rejects a rehearsal at its only address, and continues in a resto
   await stranger.close();
 
   const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId: "restored" };
-  await restoreBackup(file, { ...options, members, restoredBefore: 0 });
+  await restoreBackup(file, { ...options, members });
   const restored = await startWritable(at, options);
   await write("b");
   expect(restored.stateMachine.text).toBe("ab");
@@ -194,7 +194,7 @@ test.each([
   { successor: "a fresh cluster with its id", end: "compacted" },
   { successor: "a fresh cluster with another id", end: "otherCluster" },
   { successor: "a rehearsal", end: "otherCluster" },
-  { successor: "a restored cluster", end: "continued" },
+  { successor: "a restored cluster", end: "compacted" },
 ])(
   "a resumed stream whose only address passes to $successor has the result $end",
   async ({ successor, end }) => {
@@ -209,11 +209,11 @@ test.each([
     await stream.next();
     const file = join(temporaryFolder(), "backup");
     await saveBackup(leader, file, PATIENT);
-    const clusterId = end === "compacted" ? leader.node.clusterId : "next";
+    const clusterId = successor === "a fresh cluster with its id" ? leader.node.clusterId : "next";
     await leader.close();
     const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId, members };
     if (!successor.startsWith("a fresh"))
-      await restoreBackup(file, { ...options, restoredBefore: 0, rehearsal: end === "otherCluster" });
+      await restoreBackup(file, { ...options, rehearsal: end === "otherCluster" });
     await startWritable(at, options);
 
     const follow = async (): Promise<string> => {

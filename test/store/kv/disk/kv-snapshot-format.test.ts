@@ -10,6 +10,7 @@ import {
   KvSnapshotTrailerSchema,
   KvStoreStateSchema,
 } from "../../../../src/gen/records/store_pb.js";
+import { withSkipped } from "../../../../src/store/kv/commands/kv-restores.js";
 import {
   bodyForNewStore,
   KvSnapshotInvalid,
@@ -213,14 +214,14 @@ describe("reading", () => {
 });
 
 describe("bodyForNewStore", () => {
-  const SKIPPED = 1_000_000_007n;
+  const SKIPPED = 1_800_000_000_000_000n;
 
   test.each([
     { commandFormat: 0, revision: 7n, restoredRevisions: [], restored: false },
     { commandFormat: 1, revision: 7n, restoredRevisions: [], restored: false },
     { commandFormat: 2, revision: SKIPPED, restoredRevisions: [], restored: false },
     { commandFormat: 3, revision: SKIPPED, restoredRevisions: [], restored: false },
-    { commandFormat: 4, revision: SKIPPED, restoredRevisions: [SKIPPED], restored: true },
+    { commandFormat: 4, revision: SKIPPED, restoredRevisions: withSkipped([], 7n, SKIPPED), restored: true },
   ])(
     "converts as versions with command format $commandFormat do, for any chunk size",
     async ({ restored, ...started }) => {
@@ -228,16 +229,17 @@ describe("bodyForNewStore", () => {
       const first = header({ ...counts, commandFormat: started.commandFormat, revision: 7n });
       const frames = [first, metadata("lease", 0), ...CONTENT, trailer(counts)];
       for (const chunkBytes of [1, 10, first.length, 1_000]) {
-        const [head, ...rest] = await partsOf(bodyForNewStore(bodyOf(frames, chunkBytes)));
+        const [head, ...rest] = await partsOf(bodyForNewStore(bodyOf(frames, chunkBytes), SKIPPED));
         expect(head).toEqual({
           kind: "header",
-          state: create(KvStoreStateSchema, { ...counts, ...started }),
+          state: create(KvStoreStateSchema, { ...counts, ...started, appliedIndex: SKIPPED }),
         });
         const stored = rest.flatMap((part) => (part.kind === "row" ? [part.row] : []));
         for (const { encoded } of stored.slice(0, 2)) {
           expect(fromBinary(KvLeaseSchema, encoded.subarray(4))).toMatchObject({ ttlMs: 1_000n, restored });
         }
-        expect(stored.slice(2)).toEqual([metadataRow("session"), recordRow("a"), recordRow("b")]);
+        expect(stored[2]?.key).toEqual(metadataRow("session").key);
+        expect(stored.slice(3)).toEqual([recordRow("a"), recordRow("b")]);
       }
     },
   );

@@ -39,7 +39,7 @@ export function startElection(raft: RaftState, transfer: boolean): StepOutcome {
 }
 
 /**
- * Starts the election of a leader that has stepped down to restore its own snapshot. Like a transfer, it overrides the lease, which
+ * Starts the election of a leader that has stepped down for a jump. Like a transfer, it overrides the lease, which
  * was this node's own. It does not wait for the restore, because the others would elect a leader meanwhile.
  */
 export function resumeLeadership(raft: RaftState): StepOutcome {
