@@ -79,36 +79,36 @@ function* migrate({ paid }, old) {
   for (const [item, amount] of old.paid) yield paid.put(item, amount);
 }
 
-/** The state of a machine on bytes, which has no idempotency keys. It numbers the items, and recognises a repeated one. */
-class Receipts {
-  numbers = new Map();
+/** The state of a machine on bytes. It would count a repeated payment, so it relies on idempotency keys. */
+class Payments {
+  amounts = new Map();
 
   apply(command) {
     const item = command.toString();
-    if (!this.numbers.has(item)) this.numbers.set(item, this.numbers.size + 1);
-    return `${this.numbers.get(item)}`;
+    this.amounts.set(item, (this.amounts.get(item) ?? 0) + 1);
+    return `${this.amounts.size}`;
   }
 
   snapshot() {
-    return JSON.stringify([...this.numbers]);
+    return JSON.stringify([...this.amounts]);
   }
 
   restore(snapshot) {
-    this.numbers = new Map(JSON.parse(snapshot.toString()));
+    this.amounts = new Map(JSON.parse(snapshot.toString()));
   }
 
   contents() {
-    return Array.from(this.numbers, ([item, number]) => [item, `${number}`]);
+    return Array.from(this.amounts, ([item, amount]) => [item, `${amount}`]);
   }
 }
 
-const receipts = new Receipts();
+const payments = new Payments();
 const releases = {
   first: () => ({ machine: first }),
   migrated: () => ({ machine: second() }),
   movingIn: () => ({ machine: database(isDurable ? { previous: first } : { previous: first, migrate }) }),
   database: () => ({ machine: database({}) }),
-  bytes: () => ({ stateMachine: () => new MemoryStateMachine(receipts) }),
+  bytes: () => ({ stateMachine: () => new MemoryStateMachine(payments) }),
 };
 
 const ignore = () => {};
@@ -127,16 +127,8 @@ const typedCalls = {
   paid: () => replica.queries.paid(),
 };
 const byteCalls = {
-  async pay(item) {
-    try {
-      const { result } = await replica.write(Buffer.from(item));
-      return Buffer.from(result).toString();
-    } catch (error) {
-      if (error.outcome !== "unknown" || !isPaying) throw error;
-      return byteCalls.pay(item);
-    }
-  },
-  paid: () => replica.read(() => Array.from(receipts.numbers.keys(), (item) => [item, 1])),
+  pay: (item) => replica.write(item, { idempotencyKey: item }).then(({ result }) => `${result}`),
+  paid: () => replica.read(() => [...payments.amounts]),
 };
 const calls = release === "bytes" ? byteCalls : typedCalls;
 

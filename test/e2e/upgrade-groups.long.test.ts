@@ -1,4 +1,4 @@
-// Upgrades three nodes with many groups one by one, under writes. OLDER_CHECKOUT is the path of a built checkout of 0.2.0 or later;
+// Upgrades three nodes with many groups one by one, under writes. OLDER_CHECKOUT is the path of a built checkout of the last release;
 // without it the test is skipped. `npm run test:release` runs it against the last release.
 
 import { type ChildProcess, fork } from "node:child_process";

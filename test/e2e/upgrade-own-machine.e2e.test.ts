@@ -20,8 +20,6 @@ import { runOk } from "./support.js";
 
 const { OLDER_CHECKOUT = "" } = process.env;
 const PROGRAM = "upgraded-placement.mjs";
-/** The client writes through three methods, on the cluster and on each of three nodes. */
-const WRITES_PER_ROUND = 12;
 
 async function installProgram(library: string): Promise<string> {
   const project = linkedProject(library);
@@ -32,7 +30,7 @@ async function installProgram(library: string): Promise<string> {
 }
 
 test.skipIf(OLDER_CHECKOUT === "")(
-  "a program with its own receipts serves clusterTransport under leaders of both versions",
+  "an unchanged program applies each key once, whichever versions lead at its first use and at its retry",
   async () => {
     const [older, newer] = [await installProgram(OLDER_CHECKOUT), await installProgram(PROJECT_ROOT)];
     const addresses = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
@@ -51,13 +49,14 @@ test.skipIf(OLDER_CHECKOUT === "")(
     const writeUnder = async (leader: string, round: number): Promise<void> => {
       const id = (await eventually(voters))?.find(({ address }) => address === leader)?.id;
       await eventually(() => runOk(["leader", "transfer", `${id}`, "--endpoints", addresses.join()]));
-      // Every request of a round repeats its id, so an attempt that an election has interrupted can be made again.
+      // Every request of a round repeats its key, so an attempt that an election has interrupted can be made again.
       const epochs = await eventually(async () => {
         const client = run(older, [PROGRAM, `${round}`], { ADDRESSES: addresses.join() });
         expect(await client.finished).toMatchObject({ status: 0 });
-        return client.stdout.trim();
+        return client.stdout.trim().split("\n");
       });
-      expect(epochs).toBe(Array(WRITES_PER_ROUND).fill(round).join());
+      const firstResults = Array.from({ length: round }, (_, at) => [at + 1, at + 1]);
+      expect(epochs).toEqual(Array(1 + addresses.length).fill([...firstResults, round].join()));
     };
 
     await Promise.all(addresses.map((address) => start(address, older)));
@@ -65,7 +64,8 @@ test.skipIf(OLDER_CHECKOUT === "")(
     await start(first, newer);
     await writeUnder(third, 1);
     await writeUnder(first, 2);
+    await writeUnder(third, 3);
     for (const address of [second, third]) await start(address, newer);
-    await writeUnder(first, 3);
+    await writeUnder(first, 4);
   },
 );

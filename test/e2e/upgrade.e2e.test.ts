@@ -6,8 +6,6 @@ import { expect, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { formatWith, NEWEST_COMMAND_FORMAT } from "../../src/database/formats.js";
 import { DATABASE_VERSION } from "../../src/protocol/machine-version.js";
-import { formatOf } from "../../src/raft/storage/log/records/log-format.js";
-import { LogInspector } from "../../src/raft/storage/tools/inspect-log.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { startProcess } from "../support/processes.js";
@@ -26,22 +24,9 @@ const NEWER_WRITES = [
   ["put", LONG_KEY, "long"],
 ] as const;
 
-const UNKNOWN_LOG_FORMAT = /the log has format version 3, this program reads versions 1 and 2/;
-
-/** A node enables the format some seconds after the last of its peers was upgraded. */
-async function untilLogIsUpgraded(dataDir: string): Promise<void> {
-  const hasRuns = async (): Promise<boolean | undefined> => {
-    const inspector = await LogInspector.open(join(dataDir, "log"));
-    await inspector.close();
-    return formatOf(inspector.records.formatVersion ?? 0n)?.hasRuns;
-  };
-  await expect.poll(hasRuns, { interval: 500 }).toBe(true);
-}
-
 interface Group {
   readonly addresses: readonly string[];
   readonly env: NodeJS.ProcessEnv;
-  folderOf(id: number): string;
   startNode(main: string, id: number): Promise<TestProcess>;
 }
 
@@ -49,13 +34,11 @@ async function groupOfThree(): Promise<Group> {
   const folder = temporaryFolder();
   const addresses = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const members = addresses.map((address, at) => `${at + 1}=${address}`).join(",");
-  const folderOf = (id: number): string => join(folder, String(id));
   return {
     addresses,
     env: { PLACEMENT_ENDPOINTS: addresses.join(",") },
-    folderOf,
     startNode: async (main, id) => {
-      const place = ["--data", folderOf(id), "--listen", addresses[id - 1] ?? ""];
+      const place = ["--data", join(folder, String(id)), "--listen", addresses[id - 1] ?? ""];
       const args = ["start", "--id", String(id), "--cluster-id", "mixed", "--members", members, ...place];
       return startProcess([main, ...args], { cwd: PROJECT_ROOT });
     },
@@ -86,9 +69,9 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
 );
 
 test.skipIf(OLDER_CHECKOUT === undefined)(
-  "the store can be rolled back during its upgrade, also after a kill, but not afterwards, and its history survives restarts",
+  "the store can be rolled back during its upgrade, also after a kill, and afterwards, and its history survives restarts",
   async () => {
-    const { addresses, env, folderOf, startNode } = await groupOfThree();
+    const { addresses, env, startNode } = await groupOfThree();
     const nodes = new Map<number, TestProcess>();
     const restart = async (id: number, main: string, signal: NodeJS.Signals = "SIGTERM") => {
       nodes.get(id)?.signal(signal);
@@ -129,11 +112,8 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
       expect((await watch.finished).stdout).toContain("last");
     }
 
-    await untilLogIsUpgraded(folderOf(1));
-    await nodes.get(1)?.stop();
-    const refused = await (await startNode(OLDER_MAIN, 1)).finished;
-    expect(refused.stdout + refused.stderr).toMatch(UNKNOWN_LOG_FORMAT);
-    await restart(1, MAIN);
+    await restart(1, OLDER_MAIN);
+    await put("back");
     expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
   },
 );
@@ -209,13 +189,6 @@ async function payingCluster(isDurable: boolean, firstRelease: Release = "first"
       await retryUntilOk(["leader", "transfer", `${id}`], env);
     }
   };
-  /** The node stays stopped. */
-  const expectRollbackRefused = async (id: number): Promise<void> => {
-    await untilLogIsUpgraded(join(folder, `${id}`));
-    await stop(id);
-    const { stderr } = await spawn(id, OLDER_CHECKOUT, firstRelease, "refused").finished;
-    expect(stderr).toMatch(UNKNOWN_LOG_FORMAT);
-  };
   const statesAfter = (line: string): Promise<{ readonly paid: readonly [string, number][] }[]> =>
     Promise.all(
       [...nodes.values()].map(async (node) => {
@@ -239,17 +212,15 @@ async function payingCluster(isDurable: boolean, firstRelease: Release = "first"
     expect(runs.flatMap(({ stdout }) => stdout.match(/^alarm .*/gm) ?? [])).toEqual([]);
   };
   await Promise.all(members.map(({ id }) => launch(id, OLDER_CHECKOUT)));
-  return { addresses, env, crash, launch, roll, expectRollbackRefused, expectPaidOnce };
+  return { addresses, env, crash, launch, roll, expectPaidOnce };
 }
 
 test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
-  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, refuses a late rollback, and is migrated",
+  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, rolled back, and is migrated",
   async ({ isDurable }) => {
-    const { roll, expectRollbackRefused, expectPaidOnce } = await payingCluster(isDurable);
-    await roll([3], PROJECT_ROOT);
-    await roll([3], OLDER_CHECKOUT);
+    const { roll, expectPaidOnce } = await payingCluster(isDurable);
     await roll([3, 2, 1], PROJECT_ROOT);
-    await expectRollbackRefused(1);
+    await roll([1], OLDER_CHECKOUT);
     await roll([1, 2, 3], PROJECT_ROOT, "migrated");
     await expectPaidOnce(NEWEST_COMMAND_FORMAT, 2);
   },
@@ -282,13 +253,11 @@ test.skipIf(OLDER_CHECKOUT === undefined).each([
 ] as const)(
   "a $kind pays each item once while half of its upgrade is rolled back after kills, and while it is upgraded for good",
   async ({ release, format, version }) => {
-    const { crash, launch, roll, expectRollbackRefused, expectPaidOnce } = await payingCluster(true, release);
+    const { crash, launch, roll, expectPaidOnce } = await payingCluster(true, release);
     await roll([1, 2], PROJECT_ROOT);
     await Promise.all([1, 2].map(crash));
     await Promise.all([1, 2].map((id) => launch(id, OLDER_CHECKOUT)));
     await roll([1, 2, 3], PROJECT_ROOT);
-    await expectRollbackRefused(1);
-    await launch(1, PROJECT_ROOT);
     await expectPaidOnce(format, version);
   },
 );

@@ -1,7 +1,6 @@
-// A program that follows the last release's manual, around that release's example with its own state machine and receipts. It is a
+// A program that follows the last release's manual, around that release's example with its own state machine. It is a
 // node, or with the argument ROUND a client. upgrade-own-machine.e2e.test.ts copies it into a project with that example.
 
-import { randomUUID } from "node:crypto";
 import { fromBinary } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -37,32 +36,31 @@ async function serve() {
   await runUntilSignal(replica);
 }
 
-/** Sends the header of `clusterTransport` to a node that may be a follower. */
-function transportToNode(address) {
-  const addKey = (next) => (request) => {
-    request.header.set("idempotency-key", `raft-call:${randomUUID()}`);
-    return next(request);
-  };
-  return createGrpcTransport({ baseUrl: `http://${address}`, interceptors: [addKey] });
+/** Registers a broker through each method, with the keys of a round. Returns the epochs that the responses have. */
+async function register(transport, keysOf) {
+  const { encodeCommand } = await load("commands");
+  const request = (id) => ({ id, address: "broker:9092" });
+  const command = (id) => encodeCommand({ case: "registerBroker", value: request(id) });
+  const keyed = (id) => ({ headers: { "idempotency-key": `${id}-${keysOf}` } });
+  const { epoch } = await createClient(PlacementService, transport).registerBroker(request(1), keyed(1));
+  const { result } = await createClient(RaftClientService, transport).write(
+    { command: command(2) },
+    keyed(2),
+  );
+  await createClient(KvService, transport).set({ value: command(3) }, keyed(3));
+  return [epoch, fromBinary(BrokerSchema, fromBinary(OutcomeSchema, result).result.value).epoch];
 }
 
-/** Registers a broker through each method and each transport, always with this round's request id, and prints the epochs. */
+/** Sends the requests of all rounds up to this one, to the cluster and to each node. Prints a line of epochs for each. */
 async function call() {
-  const { encodeCommand } = await load("commands");
-  const request = (id) => ({ requestId: `${id}-${round}`, id, address: "broker:9092" });
-  const command = (id) => encodeCommand({ case: "registerBroker", value: request(id) });
-  const epochs = [];
-  const cluster = clusterTransport({ endpoints: addresses, deadlineMs: 30_000 });
-  for (const transport of [cluster, ...addresses.map(transportToNode)]) {
-    const service = createClient(PlacementService, transport);
-    epochs.push((await service.registerBroker(request(1))).epoch);
-    const { result } = await createClient(RaftClientService, transport).write({ command: command(2) });
-    epochs.push(fromBinary(BrokerSchema, fromBinary(OutcomeSchema, result).result.value).epoch);
-    await createClient(KvService, transport).set({ value: command(3) });
-    epochs.push((await service.getBroker({ id: 3 })).epoch);
+  using cluster = clusterTransport({ endpoints: addresses, deadlineMs: 30_000 });
+  const nodes = addresses.map((address) => createGrpcTransport({ baseUrl: `http://${address}` }));
+  for (const transport of [cluster, ...nodes]) {
+    const epochs = [];
+    for (let each = 1; each <= Number(round); each += 1) epochs.push(...(await register(transport, each)));
+    const { epoch } = await createClient(PlacementService, transport).getBroker({ id: 3 });
+    console.log([...epochs, epoch].join());
   }
-  console.log(epochs.join());
-  cluster.close();
 }
 
 await (round === undefined ? serve() : call());
