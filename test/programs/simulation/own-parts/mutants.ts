@@ -98,8 +98,8 @@ const KEY_BUGS: readonly Omit<Bug, "breaks">[] = [
   {
     name: "log not searched for keys at a start",
     why: "a state on disk has commands whose receipts a crash has taken",
-    find: "if (receipts.hasKeys) await runInBackground(scanLog(replica, receipts), clock);",
-    replace: "",
+    find: "if (receipts.hasKeys || keys.mayHaveMissedKeys === true)",
+    replace: "if (false)",
   },
 ];
 
