@@ -14,7 +14,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file records/raft.proto.
  */
 export const file_records_raft: GenFile = /*@__PURE__*/
-  fileDesc("ChJyZWNvcmRzL3JhZnQucHJvdG8SE3JhZnRub2RlLnJlY29yZHMudjEiLAoNTWVtYmVyQWRkcmVzcxIKCgJpZBgBIAEoBBIPCgdhZGRyZXNzGAIgASgJIl4KEU1lbWJlcnNoaXBDb250ZXh0EjUKCWFkZHJlc3NlcxgBIAMoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyQWRkcmVzcxISCgpyZXF1ZXN0X2lkGAIgASgMIq4CChBNZW1iZXJzaGlwUmVjb3JkEiYKCmNvbmZfc3RhdGUYASABKAsyEi5lcmFmdHBiLkNvbmZTdGF0ZRINCgVpbmRleBgCIAEoBBI1CglhZGRyZXNzZXMYAyADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSGQoMYm9vdHN0cmFwX2lkGAQgASgESACIAQESGgoNYXdhaXRlZF9pbmRleBgFIAEoBEgBiAEBEhYKCXJlY292ZXJlZBgGIAEoCEgCiAEBEhoKDXBlbmRpbmdfanVtcHMYByABKA1IA4gBAUIPCg1fYm9vdHN0cmFwX2lkQhAKDl9hd2FpdGVkX2luZGV4QgwKCl9yZWNvdmVyZWRCEAoOX3BlbmRpbmdfanVtcHMiegoJVG9tYnN0b25lEgwKBHRlcm0YASABKAQSDAoEdm90ZRgCIAEoBBISCgpsYXN0X2luZGV4GAMgASgEEhEKCWxhc3RfdGVybRgEIAEoBBIZCgxib290c3RyYXBfaWQYBSABKARIAIgBAUIPCg1fYm9vdHN0cmFwX2lkIocBChJTbmFwc2hvdERlc2NyaXB0b3ISEwoLc25hcHNob3RfaWQYASABKAkSEgoKc2l6ZV9ieXRlcxgCIAEoBBINCgVjcmMzMhgDIAEoDRI5CgptZW1iZXJzaGlwGAQgASgLMiUucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJzaGlwUmVjb3JkIsgCChBDb21wYXJpc29uU2lnbmFsEjgKBHN0ZXAYASABKA4yKi5yYWZ0bm9kZS5yZWNvcmRzLnYxLkNvbXBhcmlzb25TaWduYWwuU3RlcBINCgVyb3VuZBgCIAEoBhINCgVpbmRleBgDIAEoBBINCgVxdWljaxgEIAEoCBIwCgZkaWdlc3QYBSABKAsyIC5yYWZ0bm9kZS5yZWNvcmRzLnYxLlN0YXRlRGlnZXN0EhAKCG1ham9yaXR5GAYgAygEEhEKCWRpZmZlcmluZxgHIAMoBBIRCglzY2hlZHVsZWQYCCABKAgiYwoEU3RlcBIUChBTVEVQX1VOU1BFQ0lGSUVEEAASEAoMU1RFUF9SRVFVRVNUEAESEQoNU1RFUF9BTk5PVU5DRRACEg8KC1NURVBfUkVQT1JUEAMSDwoLU1RFUF9SRVNVTFQQBCIqCgtTdGF0ZURpZ2VzdBIOCgZmb3JtYXQYASABKAcSCwoDc3VtGAIgASgHItEBCgxCYXRjaFJlY2VpcHQSDwoHc2Vzc2lvbhgBIAEoDBIOCgZudW1iZXIYAiABKAQSEAoIY2hlY2tzdW0YAyABKAcSNQoFc3BhbnMYBCADKAsyJi5yYWZ0bm9kZS5yZWNvcmRzLnYxLkJhdGNoUmVjZWlwdC5TcGFuGlcKBFNwYW4SMgoIZGF0YWJhc2UYASABKA4yIC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkxvZ0RhdGFiYXNlEg0KBWZpcnN0GAIgASgMEgwKBGxhc3QYAyABKAwizwEKDFJlc2N1ZWRCYXRjaBIzCghwcmV2aW91cxgBIAEoCzIhLnJhZnRub2RlLnJlY29yZHMudjEuQmF0Y2hSZWNlaXB0EjMKBHB1dHMYAiADKAsyJS5yYWZ0bm9kZS5yZWNvcmRzLnYxLlJlc2N1ZWRCYXRjaC5QdXQaVQoDUHV0EjIKCGRhdGFiYXNlGAEgASgOMiAucmFmdG5vZGUucmVjb3Jkcy52MS5Mb2dEYXRhYmFzZRILCgNrZXkYAiABKAwSDQoFdmFsdWUYAyABKAwqjAEKC0xvZ0RhdGFiYXNlEhwKGExPR19EQVRBQkFTRV9VTlNQRUNJRklFRBAAEhUKEUxPR19EQVRBQkFTRV9ST09UEAESGAoUTE9HX0RBVEFCQVNFX0VOVFJJRVMQAhIXChNMT0dfREFUQUJBU0VfR1JPVVBTEAMSFQoRTE9HX0RBVEFCQVNFX0tFWVMQBEJeChNyYWZ0bm9kZS5yZWNvcmRzLnYxQhBSYWZ0UmVjb3Jkc1Byb3RvUAFaHXJhZnRub2RlL3JlY29yZHMvdjE7cmVjb3Jkc3YxqgITUmFmdE5vZGUuUmVjb3Jkcy5WMWIGcHJvdG8z", [file_eraftpb]);
+  fileDesc("ChJyZWNvcmRzL3JhZnQucHJvdG8SE3JhZnRub2RlLnJlY29yZHMudjEiLAoNTWVtYmVyQWRkcmVzcxIKCgJpZBgBIAEoBBIPCgdhZGRyZXNzGAIgASgJIl4KEU1lbWJlcnNoaXBDb250ZXh0EjUKCWFkZHJlc3NlcxgBIAMoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyQWRkcmVzcxISCgpyZXF1ZXN0X2lkGAIgASgMIq4CChBNZW1iZXJzaGlwUmVjb3JkEiYKCmNvbmZfc3RhdGUYASABKAsyEi5lcmFmdHBiLkNvbmZTdGF0ZRINCgVpbmRleBgCIAEoBBI1CglhZGRyZXNzZXMYAyADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSGQoMYm9vdHN0cmFwX2lkGAQgASgESACIAQESGgoNYXdhaXRlZF9pbmRleBgFIAEoBEgBiAEBEhYKCXJlY292ZXJlZBgGIAEoCEgCiAEBEhoKDXBlbmRpbmdfanVtcHMYByABKA1IA4gBAUIPCg1fYm9vdHN0cmFwX2lkQhAKDl9hd2FpdGVkX2luZGV4QgwKCl9yZWNvdmVyZWRCEAoOX3BlbmRpbmdfanVtcHMiegoJVG9tYnN0b25lEgwKBHRlcm0YASABKAQSDAoEdm90ZRgCIAEoBBISCgpsYXN0X2luZGV4GAMgASgEEhEKCWxhc3RfdGVybRgEIAEoBBIZCgxib290c3RyYXBfaWQYBSABKARIAIgBAUIPCg1fYm9vdHN0cmFwX2lkIocBChJTbmFwc2hvdERlc2NyaXB0b3ISEwoLc25hcHNob3RfaWQYASABKAkSEgoKc2l6ZV9ieXRlcxgCIAEoBBINCgVjcmMzMhgDIAEoDRI5CgptZW1iZXJzaGlwGAQgASgLMiUucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJzaGlwUmVjb3JkIsgCChBDb21wYXJpc29uU2lnbmFsEjgKBHN0ZXAYASABKA4yKi5yYWZ0bm9kZS5yZWNvcmRzLnYxLkNvbXBhcmlzb25TaWduYWwuU3RlcBINCgVyb3VuZBgCIAEoBhINCgVpbmRleBgDIAEoBBINCgVxdWljaxgEIAEoCBIwCgZkaWdlc3QYBSABKAsyIC5yYWZ0bm9kZS5yZWNvcmRzLnYxLlN0YXRlRGlnZXN0EhAKCG1ham9yaXR5GAYgAygEEhEKCWRpZmZlcmluZxgHIAMoBBIRCglzY2hlZHVsZWQYCCABKAgiYwoEU3RlcBIUChBTVEVQX1VOU1BFQ0lGSUVEEAASEAoMU1RFUF9SRVFVRVNUEAESEQoNU1RFUF9BTk5PVU5DRRACEg8KC1NURVBfUkVQT1JUEAMSDwoLU1RFUF9SRVNVTFQQBCIqCgtTdGF0ZURpZ2VzdBIOCgZmb3JtYXQYASABKAcSCwoDc3VtGAIgASgHItUBCg5CYXRjaEludmVudG9yeRIPCgdzZXNzaW9uGAEgASgMEg4KBm51bWJlchgCIAEoBBIQCghjaGVja3N1bRgDIAEoBxI3CgVzcGFucxgEIAMoCzIoLnJhZnRub2RlLnJlY29yZHMudjEuQmF0Y2hJbnZlbnRvcnkuU3BhbhpXCgRTcGFuEjIKCGRhdGFiYXNlGAEgASgOMiAucmFmdG5vZGUucmVjb3Jkcy52MS5Mb2dEYXRhYmFzZRINCgVmaXJzdBgCIAEoDBIMCgRsYXN0GAMgASgMItEBCgxSZXNjdWVkQmF0Y2gSNQoIcHJldmlvdXMYASABKAsyIy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkJhdGNoSW52ZW50b3J5EjMKBHB1dHMYAiADKAsyJS5yYWZ0bm9kZS5yZWNvcmRzLnYxLlJlc2N1ZWRCYXRjaC5QdXQaVQoDUHV0EjIKCGRhdGFiYXNlGAEgASgOMiAucmFmdG5vZGUucmVjb3Jkcy52MS5Mb2dEYXRhYmFzZRILCgNrZXkYAiABKAwSDQoFdmFsdWUYAyABKAwqjAEKC0xvZ0RhdGFiYXNlEhwKGExPR19EQVRBQkFTRV9VTlNQRUNJRklFRBAAEhUKEUxPR19EQVRBQkFTRV9ST09UEAESGAoUTE9HX0RBVEFCQVNFX0VOVFJJRVMQAhIXChNMT0dfREFUQUJBU0VfR1JPVVBTEAMSFQoRTE9HX0RBVEFCQVNFX0tFWVMQBEJeChNyYWZ0bm9kZS5yZWNvcmRzLnYxQhBSYWZ0UmVjb3Jkc1Byb3RvUAFaHXJhZnRub2RlL3JlY29yZHMvdjE7cmVjb3Jkc3YxqgITUmFmdE5vZGUuUmVjb3Jkcy5WMWIGcHJvdG8z", [file_eraftpb]);
 
 /**
  * The address of a member.
@@ -338,9 +338,9 @@ export const StateDigestSchema: GenMessage<StateDigest> = /*@__PURE__*/
 /**
  * Says what a batch of the log has put, so that a start can find the batch without its meta page.
  *
- * @generated from message raftnode.records.v1.BatchReceipt
+ * @generated from message raftnode.records.v1.BatchInventory
  */
-export type BatchReceipt = Message<"raftnode.records.v1.BatchReceipt"> & {
+export type BatchInventory = Message<"raftnode.records.v1.BatchInventory"> & {
   /**
    * Random bytes, which consecutive batches share. No leftover page and no command can contain them.
    *
@@ -363,24 +363,24 @@ export type BatchReceipt = Message<"raftnode.records.v1.BatchReceipt"> & {
   checksum: number;
 
   /**
-   * @generated from field: repeated raftnode.records.v1.BatchReceipt.Span spans = 4;
+   * @generated from field: repeated raftnode.records.v1.BatchInventory.Span spans = 4;
    */
-  spans: BatchReceipt_Span[];
+  spans: BatchInventory_Span[];
 };
 
 /**
- * Describes the message raftnode.records.v1.BatchReceipt.
- * Use `create(BatchReceiptSchema)` to create a new message.
+ * Describes the message raftnode.records.v1.BatchInventory.
+ * Use `create(BatchInventorySchema)` to create a new message.
  */
-export const BatchReceiptSchema: GenMessage<BatchReceipt> = /*@__PURE__*/
+export const BatchInventorySchema: GenMessage<BatchInventory> = /*@__PURE__*/
   messageDesc(file_records_raft, 7);
 
 /**
  * The batch has put every key from `first` to `last` that the database has.
  *
- * @generated from message raftnode.records.v1.BatchReceipt.Span
+ * @generated from message raftnode.records.v1.BatchInventory.Span
  */
-export type BatchReceipt_Span = Message<"raftnode.records.v1.BatchReceipt.Span"> & {
+export type BatchInventory_Span = Message<"raftnode.records.v1.BatchInventory.Span"> & {
   /**
    * @generated from field: raftnode.records.v1.LogDatabase database = 1;
    */
@@ -400,10 +400,10 @@ export type BatchReceipt_Span = Message<"raftnode.records.v1.BatchReceipt.Span">
 };
 
 /**
- * Describes the message raftnode.records.v1.BatchReceipt.Span.
- * Use `create(BatchReceipt_SpanSchema)` to create a new message.
+ * Describes the message raftnode.records.v1.BatchInventory.Span.
+ * Use `create(BatchInventory_SpanSchema)` to create a new message.
  */
-export const BatchReceipt_SpanSchema: GenMessage<BatchReceipt_Span> = /*@__PURE__*/
+export const BatchInventory_SpanSchema: GenMessage<BatchInventory_Span> = /*@__PURE__*/
   messageDesc(file_records_raft, 7, 0);
 
 /**
@@ -413,11 +413,11 @@ export const BatchReceipt_SpanSchema: GenMessage<BatchReceipt_Span> = /*@__PURE_
  */
 export type RescuedBatch = Message<"raftnode.records.v1.RescuedBatch"> & {
   /**
-   * The receipt of the batch before this one.
+   * The inventory of the batch before this one.
    *
-   * @generated from field: raftnode.records.v1.BatchReceipt previous = 1;
+   * @generated from field: raftnode.records.v1.BatchInventory previous = 1;
    */
-  previous?: BatchReceipt | undefined;
+  previous?: BatchInventory | undefined;
 
   /**
    * @generated from field: repeated raftnode.records.v1.RescuedBatch.Put puts = 2;

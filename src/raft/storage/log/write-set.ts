@@ -1,4 +1,4 @@
-// The puts and deletions of one commit of the log. A commit and its receipt both come from this list, so neither can omit a put.
+// The puts and deletions of one commit of the log. A commit and its inventory both come from this list, so neither can omit a put.
 
 import type { LogDatabase } from "../../../gen/records/raft_pb.js";
 
@@ -9,7 +9,7 @@ export interface StoredItem {
 
 export interface Put extends StoredItem {
   readonly database: LogDatabase;
-  /** Whether the key is above all others of its database. A receipt lists a sequence of such puts by its two ends. */
+  /** Whether the key is above all others of its database. An inventory lists a sequence of such puts by its two ends. */
   readonly isAppended?: boolean | undefined;
 }
 
@@ -22,15 +22,15 @@ export interface Removal {
 export class WriteSet {
   readonly puts: Put[] = [];
   readonly removals: Removal[] = [];
-  #fitsReceipt = true;
+  #fitsInventory = true;
 
   get isEmpty(): boolean {
     return this.puts.length === 0 && this.removals.length === 0;
   }
 
-  /** Whether the puts alone restore this commit, because a receipt lists no deletions. */
-  get fitsReceipt(): boolean {
-    return this.#fitsReceipt;
+  /** Whether the puts alone restore this commit, because an inventory lists no deletions. */
+  get fitsInventory(): boolean {
+    return this.#fitsInventory;
   }
 
   put(database: LogDatabase, key: Buffer, value: Buffer): void {
@@ -43,7 +43,7 @@ export class WriteSet {
   }
 
   remove(database: LogDatabase, key: Buffer): void {
-    this.#fitsReceipt = false;
+    this.#fitsInventory = false;
     this.removals.push({ database, key });
   }
 

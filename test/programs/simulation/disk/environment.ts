@@ -19,7 +19,7 @@ export class LogEnvironment {
   readonly groupStore = undefined;
   readonly isCollecting = false;
   readonly isWaitingForThread = false;
-  readonly hasReceipt = false;
+  readonly hasInventory = false;
   readonly isMetaPagePending = false;
 
   constructor(

@@ -6,8 +6,8 @@ import {
   loadLogFile,
 } from "../../../../src/raft/storage/log/loading/load-log.js";
 import type { LogFolder } from "../../../../src/raft/storage/log/loading/open-log.js";
+import { formatRecord } from "../../../../src/raft/storage/log/records/inventory.js";
 import { RECORD_KEYS } from "../../../../src/raft/storage/log/records/keys.js";
-import { formatRecord } from "../../../../src/raft/storage/log/records/receipt.js";
 import { sealRecord } from "../../../../src/raft/storage/log/records/record-codec.js";
 import type { LogIdentity } from "../../../../src/raft/storage/log/records/record-values.js";
 import { blankLog, diskOf } from "./disk.js";

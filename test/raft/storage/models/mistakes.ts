@@ -6,7 +6,7 @@ export interface Mistake {
   readonly replace: string;
 }
 
-const COMPARISON = "if (checksumOf(puts) === receipt.checksum) return puts;";
+const COMPARISON = "if (checksumOf(puts) === inventory.checksum) return puts;";
 const RESCUE_WRITE = "await handle.writeFile(sealRecord(RECORD_KEYS.format, encoded));";
 const RESCUE_RENAME = "await rename(unfinishedFileOf(logFile), rescueFileOf(logFile));";
 const OPENING = "const environment = await LogEnvironment.open(file, loaded);";
@@ -24,17 +24,21 @@ export const MISTAKES: readonly Mistake[] = [
     replace: "new PageSet(file.meta.lastPage)",
   },
   {
-    name: "the search gives up after one page with the receipt",
+    name: "the search gives up after one page with the inventory",
     find: COMPARISON,
     replace: `${COMPARISON} break;`,
   },
-  { name: "the receipt's checksum is not compared", find: COMPARISON, replace: "return puts;" },
+  { name: "the inventory's checksum is not compared", find: COMPARISON, replace: "return puts;" },
   {
-    name: "the receipt's number is not compared",
-    find: "isSameBatch(receipt, { session, number: number + 1n })",
-    replace: "receipt.session",
+    name: "the inventory's number is not compared",
+    find: "isSameBatch(inventory, { session, number: number + 1n })",
+    replace: "inventory.session",
   },
-  { name: "the receipt omits a put", find: "name, writes.puts)", replace: "name, writes.puts.slice(0, -1))" },
+  {
+    name: "the inventory omits a put",
+    find: "name, writes.puts)",
+    replace: "name, writes.puts.slice(0, -1))",
+  },
   {
     name: "the first batch of a session flushes once",
     find: "if (previous === undefined) await this.flushMetaPage();",
@@ -50,9 +54,9 @@ export const MISTAKES: readonly Mistake[] = [
     find: "writes.remove(LogDatabase.GROUPS, groupRecordKey(groupId, GROUP_RECORD_KEYS.removed))",
     replace: "writes.discard(LogDatabase.GROUPS, groupRecordKey(groupId, GROUP_RECORD_KEYS.removed))",
   },
-  { name: "a commit without a receipt keeps the session", find: "this.#newest = undefined;", replace: "" },
+  { name: "a commit without an inventory keeps the session", find: "this.#newest = undefined;", replace: "" },
   {
-    name: "a commit without a receipt flushes once",
+    name: "a commit without an inventory flushes once",
     find: "await this.flushMetaPage(); return isAccepted;",
     replace: "return isAccepted;",
   },

@@ -1,16 +1,20 @@
 // Finds a batch whose pages have reached the disk and whose meta page has not. Its pages lie among the free ones, and may be torn.
-// They only supply values, which count if they match the batch's receipt. LMDB never gets to see them.
+// They only supply values, which count if they match the batch's inventory. LMDB never gets to see them.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { type BatchReceipt, type BatchReceipt_Span, LogDatabase } from "../../../../gen/records/raft_pb.js";
+import {
+  type BatchInventory,
+  type BatchInventory_Span,
+  LogDatabase,
+} from "../../../../gen/records/raft_pb.js";
 import { type LmdbFile, META_PAGES, type TreeInfo } from "../../lmdb/lmdb-file.js";
 import { pageTransaction } from "../../lmdb/lmdb-page.js";
 import { databaseName, type KeySpan, readTree, type TreeItem } from "../../lmdb/lmdb-tree.js";
 import { PageSet } from "../../lmdb/page-set.js";
 import { GROUPS_DATABASE } from "../records/group-keys.js";
+import { type BatchName, checksumOf, isSameBatch, readInventory } from "../records/inventory.js";
 import { KEYS_DATABASE } from "../records/key-records.js";
 import { ENTRIES_DATABASE, RECORD_KEYS, recordKeyBytes } from "../records/keys.js";
-import { type BatchName, checksumOf, isSameBatch, readReceipt } from "../records/receipt.js";
 import type { Put } from "../write-set.js";
 import { readRescueFile } from "./rescue-file.js";
 
@@ -33,7 +37,7 @@ const NAMED_DATABASES: ReadonlyMap<string, LogDatabase> = new Map([
  * @throws StorageFault and file system errors. A failed read must not be taken for a torn batch.
  */
 export async function findLostBatch(file: LmdbFile): Promise<LostBatch | undefined> {
-  const previous = receiptUnder(file, file.meta.mainTree);
+  const previous = inventoryUnder(file, file.meta.mainTree);
   if (previous === undefined) return undefined;
   const puts = (await readRescueFile(file.file, previous)) ?? (await searchPages(file, previous));
   // A batch that has only deleted dead entries need not be restored.
@@ -44,10 +48,10 @@ async function searchPages(file: LmdbFile, { session, number }: BatchName): Prom
   // One of the pages of the next transaction is the root of its main tree.
   for await (const root of pagesOf(file, file.meta.transaction + 1n)) {
     const main = { ...file.meta.mainTree, root };
-    const receipt = receiptUnder(file, main);
-    if (receipt === undefined || !isSameBatch(receipt, { session, number: number + 1n })) continue;
-    const puts = readPuts(file, main, receipt);
-    if (checksumOf(puts) === receipt.checksum) return puts;
+    const inventory = inventoryUnder(file, main);
+    if (inventory === undefined || !isSameBatch(inventory, { session, number: number + 1n })) continue;
+    const puts = readPuts(file, main, inventory);
+    if (checksumOf(puts) === inventory.checksum) return puts;
   }
   return undefined;
 }
@@ -66,16 +70,16 @@ async function* pagesOf(file: LmdbFile, transaction: bigint): AsyncGenerator<num
   }
 }
 
-function receiptUnder(file: LmdbFile, main: TreeInfo): BatchReceipt | undefined {
+function inventoryUnder(file: LmdbFile, main: TreeInfo): BatchInventory | undefined {
   const key = recordKeyBytes(RECORD_KEYS.format);
   for (const item of itemsOf(file, main, { from: key, to: key })) {
-    if (item.kind === "value" && item.key.equals(key)) return readReceipt(item.value);
+    if (item.kind === "value" && item.key.equals(key)) return readInventory(item.value);
   }
   return undefined;
 }
 
-/** Returns what the trees have in the spans of the receipt. Torn parts are missing or wrong, which the checksum shows. */
-function readPuts(file: LmdbFile, main: TreeInfo, { spans }: BatchReceipt): Put[] {
+/** Returns what the trees have in the spans of the inventory. Torn parts are missing or wrong, which the checksum shows. */
+function readPuts(file: LmdbFile, main: TreeInfo, { spans }: BatchInventory): Put[] {
   const trees = new Map<LogDatabase | undefined, TreeInfo>([[LogDatabase.ROOT, main]]);
   for (const item of itemsOf(file, main)) {
     if (item.kind === "tree") trees.set(NAMED_DATABASES.get(databaseName(item.key)), item.info);
@@ -89,7 +93,7 @@ function readPuts(file: LmdbFile, main: TreeInfo, { spans }: BatchReceipt): Put[
 function* putsIn(
   file: LmdbFile,
   tree: TreeInfo,
-  { database, first, last }: BatchReceipt_Span,
+  { database, first, last }: BatchInventory_Span,
 ): Generator<Put> {
   const from = Buffer.from(first);
   const to = last.length === 0 ? from : Buffer.from(last);

@@ -8,8 +8,8 @@ import { flushHandle } from "../../../../util/flush-handle.js";
 import { encodeMessage } from "../../../../util/protobuf/codec.js";
 import { damagedRecord } from "../../storage-fault.js";
 import { isMissing, syncFolder } from "../../storage-files.js";
+import { type BatchName, isSameBatch } from "../records/inventory.js";
 import { RECORD_KEYS } from "../records/keys.js";
-import { type BatchName, isSameBatch } from "../records/receipt.js";
 import { sealRecord, unsealRecord } from "../records/record-codec.js";
 import type { Put } from "../write-set.js";
 

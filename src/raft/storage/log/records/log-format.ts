@@ -6,7 +6,7 @@ import { RECORD_KEYS } from "./keys.js";
 export interface LogFormat {
   /** Whether the file may hold groups other than group 0. */
   readonly hasGroups: boolean;
-  /** Whether a record may hold several entries, and a batch may rely on its receipt instead of a second flush. */
+  /** Whether a record may hold several entries, and a batch may rely on its inventory instead of a second flush. */
   readonly hasRuns: boolean;
 }
 

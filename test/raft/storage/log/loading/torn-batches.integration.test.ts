@@ -85,7 +85,7 @@ describe.skipIf(!canDeferMetaFlush()).each([
   });
 
   // A command's data can imitate pages with the right transaction, number and checksum, but cannot know the session.
-  test("is ignored if its receipt is from another log with the same history", async () => {
+  test("is ignored if its inventory is from another log with the same history", async () => {
     const { before } = await writeBatch(groupId);
     const image = withPagesOf(await writeBatch(groupId), before);
     expect(await entriesAfterStart(folderWith(image), groupId)).toEqual(BEFORE);

@@ -1,8 +1,12 @@
-// A batch that flushes once is acknowledged before its meta page is on disk. Its receipt lets the next start find it without that
-// page, and tell whether it is complete. The receipt follows the version in the format record.
+// A batch that flushes once is acknowledged before its meta page is on disk. Its inventory lets the next start find it without that
+// page, and tell whether it is complete. The inventory follows the version in the format record.
 
 import { fromBinary } from "@bufbuild/protobuf";
-import { type BatchReceipt, BatchReceiptSchema, type LogDatabase } from "../../../../gen/records/raft_pb.js";
+import {
+  type BatchInventory,
+  BatchInventorySchema,
+  type LogDatabase,
+} from "../../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../../util/checksum.js";
 import { encodeMessage } from "../../../../util/protobuf/codec.js";
 import type { Put } from "../write-set.js";
@@ -13,14 +17,18 @@ import { encodeIndex } from "./record-values.js";
 const VERSION_BYTES = 8;
 
 /** Names one batch among all that a file has ever had. */
-export type BatchName = Pick<BatchReceipt, "session" | "number">;
+export type BatchName = Pick<BatchInventory, "session" | "number">;
 
 export function formatRecord(version: bigint): Buffer {
   return sealRecord(RECORD_KEYS.format, encodeIndex(version));
 }
 
-/** Returns the format record with the receipt for these puts. */
-export function receiptRecord(version: bigint, { session, number }: BatchName, puts: readonly Put[]): Buffer {
+/** Returns the format record with the inventory for these puts. */
+export function inventoryRecord(
+  version: bigint,
+  { session, number }: BatchName,
+  puts: readonly Put[],
+): Buffer {
   const spans: { database: LogDatabase; first: Buffer; last?: Buffer }[] = [];
   let previous: Put | undefined;
   for (const put of puts) {
@@ -31,16 +39,21 @@ export function receiptRecord(version: bigint, { session, number }: BatchName, p
     else spans.push({ database: put.database, first: put.key });
     previous = put;
   }
-  const receipt = encodeMessage(BatchReceiptSchema, { session, number, checksum: checksumOf(puts), spans });
-  return sealRecord(RECORD_KEYS.format, Buffer.concat([encodeIndex(version), receipt]));
+  const inventory = encodeMessage(BatchInventorySchema, {
+    session,
+    number,
+    checksum: checksumOf(puts),
+    spans,
+  });
+  return sealRecord(RECORD_KEYS.format, Buffer.concat([encodeIndex(version), inventory]));
 }
 
-/** Returns undefined if the format record is damaged, or has no receipt. */
-export function readReceipt(record: Buffer): BatchReceipt | undefined {
+/** Returns undefined if the format record is damaged, or has no inventory. */
+export function readInventory(record: Buffer): BatchInventory | undefined {
   const payload = unsealRecord(RECORD_KEYS.format, record);
   if (payload === undefined || payload.length <= VERSION_BYTES) return undefined;
   try {
-    return fromBinary(BatchReceiptSchema, payload.subarray(VERSION_BYTES));
+    return fromBinary(BatchInventorySchema, payload.subarray(VERSION_BYTES));
   } catch {
     // A command's data may look like a page with such a record.
     return undefined;
