@@ -53,8 +53,8 @@ function allocate(lock: string): void {
 }
 
 /**
- * Prefers a symbolic link, with which tools such as `lsof` still show the file's own name. Windows and Node's permission model
- * allow those only with special rights.
+ * Prefers a symbolic link, with which tools such as `lsof` still show the file's own name. Windows allows those only
+ * with special rights.
  */
 function tryToLink(file: string, link: string): boolean {
   return [() => symlinkSync(basename(file), link, "file"), () => linkSync(file, link)].some((create) => {
