@@ -1,5 +1,6 @@
 // Gives `RaftNode`, hashicorp/raft and dragonboat the same work: three processes each, a map as the state, and callers in the
-// leader's process. The Go nodes are built from bench/libraries, if Go is installed.
+// leader's process. The Go nodes are built from bench/libraries, if Go is installed. `SqliteStateMachine` is compared with a
+// hand-written state machine instead.
 
 import { spawnSync } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -29,7 +30,7 @@ const MAX_WARM_UP_SECONDS = 30;
 const REST_MS = 200;
 
 /** Large and keyed writes come last, because they leave much work and memory behind. */
-const WORKLOADS: readonly LoadSettings[] = [
+const WORKLOADS: readonly Workload[] = [
   { inFlight: 1, bytes: 256 },
   { inFlight: 16, bytes: 256 },
   { inFlight: 256, bytes: 256 },
@@ -39,6 +40,8 @@ const WORKLOADS: readonly LoadSettings[] = [
   { inFlight: 16, bytes: 4_096 },
   { inFlight: 16, bytes: 65_536 },
   { inFlight: 256, bytes: 256, keys: "new" },
+  { inFlight: 1, bytes: 256, inSqlite: true },
+  { inFlight: 256, bytes: 256, inSqlite: true },
 ];
 
 const FAULTS = [
@@ -56,13 +59,18 @@ const FIGURES = [
 
 type Turn = Readonly<Record<(typeof FIGURES)[number]["figure"] | "failures", number>>;
 
+interface Workload extends LoadSettings {
+  /** The state is a table in SQLite, and not a map. */
+  readonly inSqlite?: true;
+}
+
 interface Library {
   readonly name: string;
   readonly options: ClusterOptions;
 }
 
 interface Schedule {
-  readonly workloads: readonly LoadSettings[];
+  readonly workloads: readonly Workload[];
   readonly turns: number;
   /** The duration of one turn. */
   readonly seconds: number;
@@ -88,19 +96,30 @@ export const libraries: Benchmark = {
     { seconds = 0, turns = 0, failovers = 0 },
     { loads = [], "flush-ms": flushTimes = [] },
   ) {
-    const workloads = WORKLOADS.filter((_, at) => loads.includes(at + 1));
+    const chosen = WORKLOADS.filter((_, at) => loads.includes(at + 1));
+    const workloads = chosen.filter(({ inSqlite }) => inSqlite === undefined);
+    const ofSqlite = chosen.filter(({ inSqlite }) => inSqlite);
     const needsPeers = failovers > 0 || workloads.some(({ keys }) => keys === undefined);
     const dir = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
     try {
-      const all = [await buildOurs(dir), ...(needsPeers ? await buildPeers(dir, note) : [])];
+      const all = [await buildOurs(dir, "node", OURS), ...(needsPeers ? await buildPeers(dir, note) : [])];
+      const onSqlite = [
+        await buildOurs(dir, "sqlite-node", OURS),
+        await buildOurs(dir, "sqlite-node", "store.ts"),
+      ];
       report("load-average-before", loadavg()[0] ?? Number.NaN, "");
       const compareOn = async (disk: string, diskReport: Report): Promise<void> => {
         await bareFsync(diskReport, disk);
-        if (turns === 0 || workloads.length === 0) return;
-        const placed = all.map(({ name, options }) => ({ name, options: { ...options, disk } }));
-        await withClusters(placed, (clusters) =>
-          compareLoads(clusters, { workloads, turns, seconds }, diskReport),
-        );
+        for (const [rivals, work] of [
+          [all, workloads],
+          [onSqlite, ofSqlite],
+        ] as const) {
+          if (turns === 0 || work.length === 0) continue;
+          const placed = rivals.map(({ name, options }) => ({ name, options: { ...options, disk } }));
+          await withClusters(placed, (clusters) =>
+            compareLoads(clusters, { workloads: work, turns, seconds }, diskReport),
+          );
+        }
       };
       for (const flushMs of flushTimes) {
         if (flushMs === 0) {
@@ -126,23 +145,29 @@ export const libraries: Benchmark = {
   },
 };
 
-/** The bundle of all benchmarks would add tens of megabytes to a node's memory. */
-async function buildOurs(dir: string): Promise<Library> {
+/**
+ * The bundle of all benchmarks would add tens of megabytes to a node's memory.
+ * @param name is also the program's argument
+ */
+async function buildOurs(dir: string, program: string, name: string): Promise<Library> {
   requireBuild();
   const cwd = projectRoot();
-  const outfile = join(dir, "node.mjs");
-  const entryPoint = join(cwd, "dist", "index.js");
+  const outfile = join(dir, `${program}.mjs`);
+  const alias = {
+    "raft-node": join(cwd, "dist", "index.js"),
+    "raft-node/sqlite": join(cwd, "dist", "sqlite.js"),
+  };
   await build({
-    entryPoints: [join(cwd, "bench", "libraries", "node.ts")],
+    entryPoints: [join(cwd, "bench", "libraries", `${program}.ts`)],
     outfile,
     bundle: true,
-    alias: { "raft-node": entryPoint },
-    external: [entryPoint],
+    alias,
+    external: Object.values(alias),
     platform: "node",
     format: "esm",
     tsconfigRaw: {},
   });
-  return { name: OURS, options: { program: { file: process.execPath, args: [outfile], cwd } } };
+  return { name, options: { program: { file: process.execPath, args: [outfile, name], cwd } } };
 }
 
 /** If the peers cannot be built, notes the reason and returns none. */
@@ -174,8 +199,10 @@ async function compareLoads(
   { workloads, turns, seconds }: Schedule,
   report: Report,
 ): Promise<void> {
-  await reportIdleMemory(clusters, report);
-  for (const [library, cluster] of clusters) report("warm-up-writes", await warmUp(cluster), "", { library });
+  const prefix = workloads.some(({ inSqlite }) => inSqlite) ? "sqlite-" : "";
+  await reportIdleMemory(clusters, (name, ...figure) => report(prefix + name, ...figure));
+  for (const [library, cluster] of clusters)
+    report(`${prefix}warm-up-writes`, await warmUp(cluster), "", { library });
   for (const load of workloads) {
     if (load.keys !== undefined) {
       await compareKeys(clusters, load, { turns, seconds }, report);
@@ -269,7 +296,7 @@ async function takeTurn(cluster: BenchCluster, load: LoadSettings, ms: number): 
   };
 }
 
-function reportTurns(report: Report, load: LoadSettings, results: ReadonlyMap<string, Turn[]>): void {
+function reportTurns(report: Report, load: Workload, results: ReadonlyMap<string, Turn[]>): void {
   const name = nameOf(load);
   const rateOf = (turns: readonly Turn[] = []): number => median(turns.map((turn) => turn["ops-per-second"]));
   for (const [library, turns] of results) {
@@ -301,7 +328,8 @@ async function compareFailovers(all: readonly Library[], failovers: number, repo
   }
 }
 
-function nameOf({ reads, bytes, keys }: LoadSettings): string {
+function nameOf({ reads, bytes, keys, inSqlite }: Workload): string {
+  if (inSqlite) return `sqlite-write-${bytes}`;
   if (reads) return "read";
   return keys === "new" ? `keyed-write-${bytes}` : `write-${bytes}`;
 }

@@ -12,6 +12,7 @@ import { writeCommonJs } from "./commonjs.mjs";
 import { pruneDeclarations } from "./declarations.mjs";
 import { bundleLibrary, forwardEntryPoints } from "./library.mjs";
 import { buildPages } from "./pages.mjs";
+import { inlineSqliteThread } from "./sqlite-thread.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const distDir = join(root, "dist");
@@ -52,6 +53,7 @@ async function build() {
   if (result.status !== 0) throw new Error(`The build failed:\n${result.stdout ?? ""}${result.stderr ?? ""}`);
   removeOutputsWithoutSource();
   forwardEntryPoints(root);
+  await inlineSqliteThread(root);
   await writeCommonJs(root);
   await buildPages(root);
   await bundleCommand(root);
@@ -83,6 +85,7 @@ function sourceFingerprint() {
     "scripts/library.mjs",
     "scripts/licenses.mjs",
     "scripts/pages.mjs",
+    "scripts/sqlite-thread.mjs",
   ].map((name) => join(root, name));
   for (const file of [...settings, ...filesUnder(join(root, "src"))]) {
     const { mtimeMs, size } = statSync(file);

@@ -72,45 +72,19 @@ describe("the library's three guides", () => {
   }
 
   /** Applies the diff that the first guide shows. */
-  function nextRelease(rules: string): string {
+  function nextRelease(state: string): string {
     const [, diff = ""] = /```diff\n(.*?)```/s.exec(readText("docs/library/state-machine.md")) ?? [];
     const before = (hunk: string): string => hunk.replaceAll(/^\+.*\n|^[- ]/gm, "");
     const after = (hunk: string): string => hunk.replaceAll(/^-.*\n|^[+ ]/gm, "");
-    return diff.split("@@\n").reduce((code, hunk) => code.replace(before(hunk), () => after(hunk)), rules);
+    return diff.split("@@\n").reduce((code, hunk) => code.replace(before(hunk), () => after(hunk)), state);
   }
 
   test("build a program that passes their tests, also that of its upgrade", () => {
     const folder = followGuides();
-    for (const file of ["rules.ts", "store.ts"]) cpSync(join(folder, file), join(folder, "deployed", file));
-    writeFileSync(join(folder, "rules.ts"), nextRelease(readFileSync(join(folder, "rules.ts"), "utf8")));
+    const file = join(folder, "state.ts");
+    cpSync(file, join(folder, "deployed", "state.ts"));
+    writeFileSync(file, nextRelease(readFileSync(file, "utf8")));
     expect(runTests(folder)).toMatch(/# pass [1-9]\d+\n# fail 0\n# cancelled 0\n/);
-  });
-
-  test("have a store that restores any tables, and refuses a format that would stop every node", () => {
-    const schema = `
-      CREATE TABLE IF NOT EXISTS topics (id INTEGER PRIMARY KEY AUTOINCREMENT, "group" TEXT);
-      CREATE TABLE IF NOT EXISTS "index" (topic INTEGER REFERENCES topics (id));`;
-    const cwd = followGuides((code) => code.replace("SCHEMA = `", `$&${schema}`));
-    const program = `
-      import assert from "node:assert/strict";
-      import { Store } from "./store.ts";
-
-      const [source, target] = [new Store("source"), new Store("target")];
-      for (const { db } of [source, target]) db.exec("INSERT INTO topics VALUES (1, 'a'); INSERT INTO 'index' VALUES (1)");
-      source.db.exec("INSERT INTO topics VALUES (7, 'b'); DELETE FROM topics WHERE id = 7; ANALYZE");
-      const chunks = [];
-      await (await source.snapshot()).write(async (chunk) => chunks.push(chunk));
-      await target.restore(5n, chunks);
-      target.db.exec("INSERT INTO topics DEFAULT VALUES");
-      assert.deepEqual(target.db.prepare("SELECT * FROM topics").all().map(Object.values), [[1, "a"], [8, null]]);
-      assert.equal(target.db.prepare("SELECT * FROM 'index'").all().length, 1);
-      assert.throws(() => source.checkProposal(source.commandFormats.allow(2)), /format 2/);
-    `;
-    const { status, stderr } = spawnSync(process.execPath, ["--input-type=module", "-e", program], {
-      cwd,
-      encoding: "utf8",
-    });
-    expect(status, stderr).toBe(0);
   });
 
   test("run three nodes, whose client registers a broker and sees it in the stream", async () => {

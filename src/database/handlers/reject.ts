@@ -8,7 +8,7 @@ let created: Rejection | undefined;
 
 /**
  * Creates a rejection for a query to return. Local and remote callers get a `CommandRejected` with this code, message and details.
- * The handler of a command receives the same function in its context.
+ * The handler of a typed command receives the same function in its context. The `apply` of a `SqliteState` throws or returns it.
  *
  * @example
  * queries: { topic: ({ topics }, name: string) => topics.get(name) ?? reject("notFound", `there is no topic ${name}`) }

@@ -1,6 +1,7 @@
 // What a process reports about the state machines of its groups. A kind of group adds its own monitor when it first needs one.
 
 import type { GroupId } from "../../raft/core/types.js";
+import type { HookedMachine } from "../../raft/runtime/ports/machine-hooks.js";
 import type { TaskHealth } from "../../raft/tasks/task-health.js";
 import type { Cancel } from "../../util/clock.js";
 import type { Logger } from "../../util/logger.js";
@@ -16,8 +17,18 @@ export interface KindMonitor {
 export class MachineMonitors {
   readonly leaderTasks = new TaskMonitor();
   readonly #ofKinds: KindMonitor[] = [];
+  #sqliteVersion: string | undefined;
 
   constructor(private readonly logger: Logger) {}
+
+  /** Undefined until a group has opened a `SqliteStateMachine`. */
+  get sqliteVersion(): string | undefined {
+    return this.#sqliteVersion;
+  }
+
+  addMachine({ sqliteVersion }: HookedMachine): void {
+    this.#sqliteVersion ??= sqliteVersion;
+  }
 
   /** Returns the instance that all groups of the process share. */
   of<T extends KindMonitor>(Monitor: new (logger: Logger) => T): T {

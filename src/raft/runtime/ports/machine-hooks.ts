@@ -38,6 +38,15 @@ export interface MachineHooks {
    */
   bodyAfterJump?(body: AsyncIterable<Uint8Array>, index: LogIndex): AsyncIterable<Uint8Array>;
 
+  /** The version of SQLite that runs the commands, for `doctor`. */
+  readonly sqliteVersion?: string | undefined;
+
+  /**
+   * The test cluster calls it, because its crashes lose no written data. `durableIndex` then equals `appliedIndex`, so that a run
+   * does not depend on when a real flush ends.
+   */
+  assumeDurable?(): void;
+
   /** Called when disk space becomes short or sufficient again. The state machine may then keep less data that is not replicated. */
   spaceChanged?(state: SpaceState): void;
 }

@@ -35,6 +35,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
     logFormat: NEWEST_LOG_FORMAT,
     entryFormat: NEWEST_ENTRY_FORMAT,
     ...host.monitors.machines.versions("led"),
+    sqliteVersion: host.monitors.machines.sqliteVersion,
     nowMs: BigInt(Date.now()),
     outOfSpace: log.space !== "ok",
     usage: usageOf({ log, certificates: certificates?.expiry }),

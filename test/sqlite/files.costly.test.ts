@@ -1,0 +1,236 @@
+// The snapshots and the files of a SqliteStateMachine.
+
+import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
+import { describe, expect, test } from "vitest";
+import { contentsOf } from "../../src/testing/contents-of.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import {
+  applyEntries,
+  applyOn,
+  bodyOf,
+  chunksOf,
+  clusterOf,
+  command,
+  entriesOf,
+  expectEqualStates,
+  type Machine,
+  open,
+  RICH,
+  RICH_STEPS,
+  read,
+  run,
+  TOPICS,
+  topic,
+  UNIQUE,
+} from "./support.js";
+
+const MB = 1_000_000;
+const PAGE_BYTES = 4_096;
+const BLOBS = "CREATE TABLE blobs (pad)";
+
+function addMegabytes(count: number): Buffer {
+  return command(`WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < ${10 * count})
+    INSERT INTO blobs SELECT zeroblob(100000) FROM n`);
+}
+
+function sizeOf(dir: string): number {
+  return readdirSync(dir).reduce((sum, name) => sum + statSync(join(dir, name)).size, 0);
+}
+
+function namesIn({ db }: Machine): unknown[] {
+  return db
+    .prepare("SELECT name FROM topics")
+    .all()
+    .map(({ name }) => name);
+}
+
+async function withTopic(name: string, migrations = [TOPICS], dir?: string): Promise<Machine> {
+  const machine = open(migrations, dir);
+  await applyOn(machine, command(topic(name)));
+  return machine;
+}
+
+function withGarbageAt(marker: string, bytes: Buffer): Buffer {
+  const start = Math.floor(bytes.lastIndexOf(marker) / PAGE_BYTES) * PAGE_BYTES;
+  return bytes.fill(0x77, start, start + PAGE_BYTES);
+}
+
+test("a snapshot keeps types, rowids, triggers, counters and full-text indexes", async () => {
+  await using cluster = await clusterOf([RICH]);
+  const leader = await cluster.leader();
+  for (const step of RICH_STEPS.toSpliced(2, 1)) await run(leader, step);
+  await leader.compact();
+  const late = await cluster.add();
+  await run(leader, [
+    "UPDATE t SET value = value / 2 WHERE name = 'one apple'",
+    "INSERT INTO t (name) VALUES ('red apple')",
+  ]);
+  expect(await read(late, "SELECT rowid, value FROM t", true)).toEqual([
+    { rowid: 1n, value: 2n },
+    { rowid: 3n, value: 9007199254740993n },
+    { rowid: 4n, value: null },
+  ]);
+  expect(await read(late, "SELECT * FROM words WHERE words MATCH 'apple'")).toHaveLength(2);
+  await expectEqualStates(cluster.nodes);
+});
+
+describe("a restore", () => {
+  test("leaves reads, snapshots and comparisons at the old state until it ends", async () => {
+    const dir = temporaryFolder();
+    const body = await bodyOf((await withTopic("new")).snapshot());
+    const target = await withTopic("old", [TOPICS], dir);
+    const [pinned, listing] = [await target.snapshot(), target.contents()];
+    async function* slowly(): AsyncGenerator<Uint8Array> {
+      yield body.subarray(0, 100);
+      expect(namesIn(target)).toEqual(["old"]);
+      yield body.subarray(100);
+    }
+    await target.restore(9n, slowly());
+    expect([namesIn(target), target.appliedIndex, target.durableIndex]).toEqual([["new"], 9n, 9n]);
+    expect([...(await listing.records)]).toContainEqual(["topics/1", '1,"old"']);
+    listing.release?.();
+    expect((await bodyOf(pinned)).includes("old")).toBe(true);
+    await target.close();
+    expect(readdirSync(dir)).toHaveLength(1);
+  });
+
+  function plainDatabase(): Uint8Array {
+    using db = new DatabaseSync(":memory:");
+    db.exec(TOPICS);
+    return db.serialize();
+  }
+
+  const FOREIGN = "not one of a SqliteStateMachine";
+  test.for<[string, () => Promise<Uint8Array | string> | Uint8Array | string, string]>([
+    ["no bytes", () => "", FOREIGN],
+    ["the JSON of a state in memory", () => '[["a",1]]', FOREIGN],
+    ["a database of another program", plainDatabase, FOREIGN],
+    [
+      "other migrations",
+      async () => bodyOf((await withTopic("a", [`${TOPICS}; ${BLOBS}`])).snapshot()),
+      "migration 1 differs",
+    ],
+    ["rows of another table", () => '{"table":"queues","row":{"id":1}}\n', "do not fit the first migration"],
+    [
+      "half a database",
+      async () => (await bodyOf((await withTopic("a")).snapshot())).subarray(0, 2 * PAGE_BYTES),
+      "is damaged",
+    ],
+  ])("refuses a snapshot with %s, and keeps the state", async ([, makeBody, message]) => {
+    const target = await withTopic("old");
+    await expect(target.restore(9n, chunksOf(await makeBody()))).rejects.toThrow(message);
+    await applyOn(target, command(topic("next")));
+    expect([namesIn(target), target.appliedIndex]).toEqual([["old", "next"], 2n]);
+  });
+
+  test("converts rows of JSON, keeps their integers, and makes up no time for a column that they lack", async () => {
+    const line = (row: object): string => `${JSON.stringify({ table: "settings", row })}\n`;
+    const target = open(["CREATE TABLE settings (value, at DEFAULT CURRENT_TIMESTAMP)"]);
+    await expect(target.restore(9n, chunksOf(line({ value: 5 })))).rejects.toThrow("has no time");
+    await target.restore(9n, chunksOf(line({ value: 5, at: null }), line({ value: 0.5, at: null })));
+    const types = target.db.prepare("SELECT typeof(value) AS type FROM settings").all();
+    expect(types).toEqual([{ type: "integer" }, { type: "real" }]);
+  });
+});
+
+describe("damage", () => {
+  async function damagedMachine(): Promise<{ machine: Machine; failures: Error[] }> {
+    const dir = temporaryFolder();
+    await (await withTopic("marker", [TOPICS], dir)).close();
+    const file = join(dir, readdirSync(dir).join());
+    writeFileSync(file, withGarbageAt("marker", readFileSync(file)));
+    const machine = open([TOPICS], dir);
+    const failures: Error[] = [];
+    machine.watchStateFailure((error) => failures.push(error));
+    return { machine, failures };
+  }
+
+  const CORRUPT = { name: "StorageFault", code: "corrupt" };
+
+  test("that a command finds is a fault of the storage, even if the handler catches it", async () => {
+    const { machine } = await damagedMachine();
+    await expect(applyOn(machine, command(topic("b"), { swallows: true }))).rejects.toMatchObject(CORRUPT);
+  });
+
+  test.for([
+    ["a read", async (machine: Machine) => namesIn(machine)],
+    ["a snapshot", (machine: Machine) => bodyOf(machine.snapshot())],
+  ] as const)("that %s finds stops the node", async ([, use]) => {
+    const { machine, failures } = await damagedMachine();
+    await expect(use(machine)).rejects.toMatchObject(CORRUPT);
+    expect(failures).toMatchObject([CORRUPT]);
+  });
+
+  test.for<[string, (body: Buffer) => Buffer]>([
+    ["a page of garbage", (body) => withGarbageAt("marker", body)],
+    [
+      "an index that lacks a row",
+      (body) => body.fill("x", body.lastIndexOf("marker"), body.lastIndexOf("marker") + 1),
+    ],
+    ["a missing page", (body) => body.subarray(0, -PAGE_BYTES)],
+  ])("is found where a snapshot is received: %s", async ([, damage]) => {
+    const migrations = [`${TOPICS}; ${UNIQUE}`];
+    const body = await bodyOf((await withTopic("marker", migrations)).snapshot());
+    const receiver = open(migrations);
+    expect(await receiver.findSnapshotDamage(chunksOf(body))).toBeUndefined();
+    expect(await receiver.findSnapshotDamage(chunksOf(damage(body)))).toEqual(expect.any(String));
+  });
+
+  test("is not suspected in a CHECK that has held only at the command's time", async () => {
+    const machine = open(["CREATE TABLE t (a CHECK (a = unixepoch()))"]);
+    expect(await applyOn(machine, command("INSERT INTO t VALUES (unixepoch())"))).toEqual(["[]"]);
+    expect(await machine.findSnapshotDamage(chunksOf(await bodyOf(machine.snapshot())))).toBeUndefined();
+  });
+});
+
+test("a folder of the guide's earlier store.ts is refused", () => {
+  const dir = temporaryFolder();
+  new DatabaseSync(join(dir, "state.db")).close();
+  expect(() => open([TOPICS], dir)).toThrow("save a backup with that program");
+});
+
+test("the flush follows in the background, and the write-ahead log stays bounded", async () => {
+  const dir = temporaryFolder();
+  const machine = open([BLOBS], dir);
+  let largest = 0;
+  for (let round = 0; round < 60; round += 1) {
+    await applyOn(machine, command("DELETE FROM blobs"), addMegabytes(1));
+    expect(machine.durableIndex).toBeLessThan(machine.appliedIndex);
+    largest = Math.max(largest, sizeOf(dir));
+  }
+  expect(largest).toBeLessThan(25 * MB);
+  await expect.poll(() => machine.durableIndex).toBe(machine.appliedIndex);
+});
+
+test("a large state is compared from a copy, which is then removed", async () => {
+  const dir = temporaryFolder();
+  const machine = open([BLOBS], dir);
+  await applyOn(machine, addMegabytes(18));
+  const listing = contentsOf(machine);
+  await applyOn(machine, command("DELETE FROM blobs"));
+  expect((await listing).size).toBeGreaterThan(180);
+  await machine.close();
+  expect(readdirSync(dir)).toHaveLength(1);
+});
+
+test("compactFile shrinks the files between commands, and renumbers no row", async () => {
+  const dir = temporaryFolder();
+  const [machine, twin] = [open([BLOBS], dir), open([BLOBS])];
+  const applyOnBoth = async (bytes: Buffer): Promise<void> => {
+    const entries = entriesOf(machine, [bytes]);
+    for (const each of [machine, twin]) await applyEntries(each, entries);
+  };
+  await applyOnBoth(addMegabytes(20));
+  await applyOnBoth(command("DELETE FROM blobs WHERE rowid % 50 != 0"));
+  expect(sizeOf(dir)).toBeGreaterThan(20 * MB);
+  const pinned = await machine.snapshot();
+  const compacting = machine.compactFile();
+  pinned.release();
+  for (let round = 0; round < 5; round += 1)
+    await applyOnBoth(command("INSERT INTO blobs VALUES (random())"));
+  await compacting;
+  expect(sizeOf(dir)).toBeLessThan(MB);
+  expect(await contentsOf(machine)).toEqual(await contentsOf(twin));
+});
