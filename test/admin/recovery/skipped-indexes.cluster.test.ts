@@ -1,17 +1,23 @@
-// No log index, term or revision is used twice after a restore or a recovery, whatever the state machine.
+// No log index, term or revision is used twice after a restore, a recovery or a split, whatever the state machine.
 
-import { cpSync } from "node:fs";
+import { cpSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { recoverNode, reportSurvivor } from "../../../src/advanced.js";
 import {
+  type ApplyContext,
   defineDatabase,
   defineMachine,
   type EmbeddedNode,
+  type MemoryState,
+  MemoryStateMachine,
+  type RaftHost,
   restoreBackup,
+  restoreClusterBackup,
   type StateMachine,
   saveBackup,
+  saveClusterBackup,
   table,
 } from "../../../src/index.js";
 import type { StateMachineSnapshot } from "../../../src/runtime.js";
@@ -19,7 +25,7 @@ import { startPlacementCenter } from "../../../src/store/server.js";
 import { Random } from "../../../src/testing/time/random.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { clientOf } from "../../support/client.js";
-import { addressesFor, quickOptions, startNode, type TestAddress } from "../../support/nodes.js";
+import { addressesFor, quickOptions, startHost, startNode, type TestAddress } from "../../support/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
@@ -32,6 +38,8 @@ interface Running {
   /** Returns the term that a task of the leader gets. The store has no such tasks, and returns its current term. */
   term(): Promise<bigint>;
   letters(): Promise<string>;
+  /** Moves the letters to a new group, which the other methods then use. */
+  split?(): Promise<unknown>;
   save(file: string): Promise<unknown>;
   close(): Promise<void>;
 }
@@ -89,6 +97,35 @@ class NarrowMachine extends TextStateMachine {
   }
 }
 
+/** The command `split` moves all letters to a new group. */
+class MovingLetters implements MemoryState {
+  data: { letters: string; movedTo?: string } = { letters: "" };
+
+  constructor(
+    private readonly parent: bigint,
+    private readonly host: Pick<RaftHost<StateMachine>, "splitGroup">,
+  ) {}
+
+  apply(command: Buffer, entry: ApplyContext): undefined {
+    if (`${command}` === "split") {
+      const { child } = this.host.splitGroup({
+        parent: this.parent,
+        entry,
+        state: Buffer.from(this.snapshot()),
+      });
+      this.data = { letters: "", movedTo: `${child}` };
+    } else this.data.letters += command;
+  }
+
+  snapshot(): string {
+    return JSON.stringify(this.data);
+  }
+
+  restore(snapshot: Buffer): void {
+    this.data = JSON.parse(`${snapshot}`);
+  }
+}
+
 function lifeOf(node: EmbeddedNode<StateMachine>): Pick<Running, "term" | "save" | "close"> {
   return {
     term: () => new Promise((resolve) => node.whileLeader(({ term }) => resolve(term))),
@@ -132,6 +169,31 @@ const store: Start = async ({ id, address }, place) => {
   };
 };
 
+const splitting: Start = async (at, { members, tickIntervalMs, callBudget, ...place }) => {
+  const host = await startHost<MemoryStateMachine<MovingLetters>>(at, {
+    ...place,
+    group: (id, own) => ({
+      tickIntervalMs,
+      callBudget,
+      stateMachine: () => new MemoryStateMachine(new MovingLetters(id, own)),
+    }),
+  });
+  const first = await host.createGroup({ id: 1, members });
+  const owner = async (group = first): Promise<typeof first> => {
+    const movedTo = await group.read(({ state }) => state.data.movedTo);
+    return movedTo === undefined ? group : owner(host.group(BigInt(movedTo)) ?? expect.fail());
+  };
+  return {
+    add: async (letter) => (await (await owner()).write(letter, { idempotencyKey: letter })).index,
+    term: () =>
+      owner().then((group) => new Promise((resolve) => group.whileLeader(({ term }) => resolve(term)))),
+    letters: async () => (await owner()).read(({ state }) => state.data.letters),
+    split: async () => (await owner()).write("split"),
+    save: (folder) => saveClusterBackup({ endpoints: at.address, ...PATIENT }, folder),
+    close: () => host.close(),
+  };
+};
+
 /** A cluster whose nodes are started, stopped and given new folders by their ids. */
 async function clusterOf(start: Start, size: number) {
   const members = await addressesFor(size);
@@ -164,7 +226,8 @@ type Step = (from: Remains, to: { dataDir: string; clusterId: string; at: TestAd
 
 const STEPS: Readonly<Record<string, Step>> = {
   async restore({ backup, savedLetters }, { at, ...place }) {
-    await restoreBackup(backup, { ...place, id: at.id, members: [at] });
+    const restore = statSync(backup).isDirectory() ? restoreClusterBackup : restoreBackup;
+    await restore(backup, { ...place, id: at.id, members: [at] });
     return savedLetters;
   },
   async recovery({ folder, letters }, { dataDir, clusterId }) {
@@ -181,6 +244,7 @@ describe.each<[string, Start]>([
   ["a command machine", typed(commandMachine)],
   ["the store", store],
   ["a state machine of the user", own(() => new TextStateMachine())],
+  ["a state machine whose group is split on the way", splitting],
 ])("%s", (name, start) => {
   test(`issues only higher numbers in a chain of restores and recoveries, and remembers its keys (seed ${SEED})`, async () => {
     const { at, folder, run } = await clusterOf(start, 1);
@@ -193,16 +257,22 @@ describe.each<[string, Start]>([
     const serve = async (clusterId: string, before: string): Promise<void> => {
       const [saved = "", lost = ""] = "abcdefghijklmnopqrstuvwxyz".slice(2 * chain.length);
       const node = await run(1, clusterId, folder(clusterId));
-      const token = await node.add(saved);
-      const term = await node.term();
-      expect(token, steps.join()).toBeGreaterThan(issued.token);
-      expect(term, steps.join()).toBeGreaterThan(issued.term);
-      first ??= token;
-      if (start !== store) expect(await node.add("a"), "a retry").toBe(first);
+      const add = async (letter: string, isFirstLeader: boolean): Promise<void> => {
+        const isSplit = node.split !== undefined && random.chance(0.6);
+        if (isSplit) steps.push("split");
+        if (isSplit) await node.split?.();
+        const now = { token: await node.add(letter), term: await node.term() };
+        expect(now.token, steps.join()).toBeGreaterThan(issued.token);
+        if (isFirstLeader || isSplit) expect(now.term, steps.join()).toBeGreaterThan(issued.term);
+        issued = now;
+        first ??= now.token;
+        if (start !== store) expect(await node.add("a"), "a retry").toBe(first);
+      };
+      await add(saved, true);
       expect(await node.letters(), steps.join()).toBe(before + saved);
       const backup = folder(`${clusterId}.backup`);
       await node.save(backup);
-      issued = { token: await node.add(lost), term };
+      await add(lost, false);
       await node.close();
       chain.push({
         folder: folder(clusterId),
