@@ -13,7 +13,7 @@ export function closestWord(word: string, known: readonly string[]): string | un
   return nearest !== undefined && 2 * nearest.distance <= nearest.word.length ? nearest.word : undefined;
 }
 
-function editDistance(left: string, right: string): number {
+export function editDistance(left: string, right: string): number {
   let previous = Array.from({ length: right.length + 1 }, (_, at) => at);
   for (let row = 1; row <= left.length; row += 1) {
     const current = [row];

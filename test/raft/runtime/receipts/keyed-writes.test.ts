@@ -47,6 +47,7 @@ test.each([
   ["write", { idempotency_key: "a" }, "idempotencyKey"],
   ["write", { ...KEY, "Idempotency-Key": "a" }, "idempotencyKey"],
   ["write", { deadline: 1 }, "deadlineMs"],
+  ["write", { singal: AbortSignal.abort() }, "signal"],
   ["read", { afterIndex: 1n }, "after"],
   ["read", { consistancy: "serializable" }, "consistency"],
 ])("%s refuses the options %o, and names %s", async (method, options, meant) => {
@@ -63,7 +64,7 @@ test("write and read take the whole context of a task or a program as their opti
   await using cluster = await start(ListMachine, 1);
   const node = cluster.node(1);
   const task = await cluster.run(new Promise<object>((resolve) => node.whileLeader(resolve)));
-  const own = { deadlineMs: 1_000, deadline: new Date(), afterWrite() {}, tenant: "acme" };
+  const own = { deadlineMs: 1_000, deadline: new Date(), afterWrite() {}, actor: "ada", signer: "bob" };
   for (const context of [task, own]) await node.write("a", context);
   for (const context of [task, own]) expect(await node.read(({ list }) => list, context)).toEqual(["a", "a"]);
 });
