@@ -22,7 +22,7 @@ export interface Container {
 /** It accepts no container. */
 interface Scalar {
   readonly form: "scalar";
-  /** It is set for a literal. */
+  /** It accepts no other value. It is set for a literal and an enumeration. */
   readonly values: readonly unknown[] | undefined;
 }
 
@@ -49,6 +49,7 @@ const PLAIN_WRAPPERS = names(
   "optional exactoptional nullable nullish undefinedable nonoptional nonnullable nonnullish readonly branded",
 );
 const WRAPPERS_WITH_CALLBACK = names("default prefault catch effects");
+const ENUMERATIONS = names("enum nativeenum picklist");
 const UNKNOWN = names("any unknown");
 /** The checks of zod 4 that run only zod's own code. */
 const PLAIN_CHECK = /^(less_than|greater_than|multiple_of|\w+_(format|equals)|(min|max)_\w+|describe|meta)$/;
@@ -156,8 +157,10 @@ function formOf(definition: Fields): Form {
 }
 
 function formOfScalar(definition: Fields): Form {
-  const { coerce, values, value, literal, fallback } = definition;
+  const { coerce, values, value, literal, fallback, entries, options } = definition;
   if (coerce === true || fallback !== undefined) return { form: "anything" };
+  const [members] = ENUMERATIONS.has(typeOf(definition)) ? [entries, values, options].filter(isObject) : [];
+  if (members !== undefined) return { form: "scalar", values: Object.values(members) };
   const given = "value" in definition ? value : literal;
   const literals = Array.isArray(values) ? values : [given];
   return { form: "scalar", values: typeOf(definition) === "literal" ? literals : undefined };

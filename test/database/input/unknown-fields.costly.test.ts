@@ -40,6 +40,13 @@ test.each<[string, InputSchema]>([
     "a variant after one that lacks a field",
     z.union([ofZod[0].extend({ scope: z.string(), id: z.int() }), ofZod[1]]),
   ],
+  [
+    "a variant that an enumeration chooses",
+    z.union([
+      ofZod[0].extend({ scope: z.enum(["topic", "queue"]) }),
+      z.object({ scope: z.enum(["tenant"]) }),
+    ]),
+  ],
   ["a pipe from anything", z.unknown().pipe(scoped)],
   ["a transform", scoped.transform(unreachable)],
   ["a schema without end", endless()],
@@ -72,6 +79,46 @@ test("a path names fields, but neither indexes nor keys", () => {
   });
   const input = { all: { key: [PURGE, new Map([["key", new Set([PURGE])]])] } };
   expect(droppedBy(schema, input)).toEqual(["all.before"]);
+});
+
+/** Returns how often the check reads a field of the object that `around` puts into an input. */
+function readsOfLeaf(schema: InputSchema, around: (leaf: object) => unknown): number {
+  let reads = 0;
+  const get = (): string => {
+    reads += 1;
+    return "leaf";
+  };
+  droppedBy(schema, around(Object.defineProperty({}, "scope", { get, enumerable: true })));
+  return reads;
+}
+
+const tree: z.ZodType = z.lazy(() =>
+  z.union([
+    scoped.extend({ next: tree.optional() }),
+    scoped.extend({ next: tree.optional(), id: z.int().optional() }),
+  ]),
+);
+const nested = (depth: number, wrap: (inner: object) => object, leaf: object): object =>
+  depth === 0 ? leaf : wrap(nested(depth - 1, wrap, leaf));
+
+test.each<[string, (size: number) => number]>([
+  [
+    "the variants of a tagged union",
+    (size) => {
+      const tags = [...Array.from({ length: size }, String), "leaf"];
+      return readsOfLeaf(z.union(tags.map((tag) => z.object({ scope: z.literal(tag) }))), (leaf) => leaf);
+    },
+  ],
+  [
+    "the depth of unions without a tag",
+    (size) => readsOfLeaf(tree, (leaf) => nested(size, (next) => ({ scope: "inner", next }), leaf)),
+  ],
+  [
+    "the paths that lead to it",
+    (size) => readsOfLeaf(z.json(), (leaf) => nested(size, (inner) => ({ a: inner, b: inner }), leaf)),
+  ],
+])("the work for one object does not grow with %s", (_, readsAt) => {
+  expect(readsAt(12)).toBe(readsAt(6));
 });
 
 /** A random schema, with inputs that it is likely to accept. */
