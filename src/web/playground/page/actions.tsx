@@ -11,9 +11,9 @@ import type { Playground } from "./controller.js";
 import { roleWords } from "./nodes.js";
 
 /** A word that a story's command keeps as it is. */
-const WORD = /^(?!=|#(?!\d))[^\s()\\]+$/;
+const WORD = /^(?!=|#$)[^\s()\\]+$/;
 const UNWRITABLE =
-  "a value cannot contain parentheses, backslashes, repeated spaces, or a word that begins with =, or with # and no digit";
+  "a value cannot contain parentheses, backslashes, repeated spaces, a # that stands alone, or a word that begins with =";
 
 export function Actions({ playground, section }: { playground: Playground; section: Ref<HTMLElement> }) {
   const { choice, view } = playground;

@@ -2,7 +2,7 @@
 
 import { messageOf } from "../../../util/thrown.js";
 import { unpack } from "../session/link.js";
-import { readStory } from "../story/lines.js";
+import { readShort, readStory } from "../story/lines.js";
 import type { Playground } from "./controller.js";
 
 /** Long timeouts, so that most elections have one candidate. */
@@ -70,7 +70,7 @@ export async function openUrl(playground: Playground): Promise<void> {
 async function openPacked(playground: Playground, packed: string, step: string): Promise<void> {
   const at = /^\d+$/.test(step) ? Number(step) : 1;
   try {
-    playground.open(readStory(await unpack(packed), "the link"), "From a link", at);
+    playground.open(readShort(await unpack(packed), "the link"), "From a link", at);
     history.replaceState(null, "", `#play=${packed}&at=${at}`);
   } catch (error) {
     playground.refuse(messageOf(error));

@@ -1,6 +1,6 @@
 // Saves the recent sessions when the page is left, so that they can be opened again in the same tab.
 
-import { readStory, writeShort } from "../story/lines.js";
+import { readShort, writeShort } from "../story/lines.js";
 import { MAX_RECENT, type Playground, type StoryPosition } from "./controller.js";
 
 /** Most recent first. Each session has its own key, so that one that is unreadable or does not fit costs no newer one. */
@@ -36,7 +36,7 @@ function read(key: string): StoryPosition | undefined {
     if (!Array.isArray(saved)) return undefined;
     const [title, at, text]: readonly unknown[] = saved;
     if (typeof title !== "string" || typeof at !== "number" || typeof text !== "string") return undefined;
-    return { title: title === "" ? undefined : title, at, steps: readStory(text, "the saved session") };
+    return { title: title === "" ? undefined : title, at, steps: readShort(text, "the saved session") };
   } catch {
     return undefined;
   }

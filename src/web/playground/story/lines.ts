@@ -27,12 +27,28 @@ interface Written extends Pick<DatadrivenCase, "command" | "args" | "comment" | 
   readonly recorded: { readonly words: string; readonly line: number }[];
 }
 
+interface Parsed {
+  readonly commands: readonly Written[];
+  readonly closingComment: string;
+}
+
 /**
  * Parses a story in either form. A `run` of several ticks becomes one command per tick.
  * @throws DatadrivenSyntaxError if the text is not a story
  */
 export function readStory(text: string, name: string): Line[] {
-  const { commands, closingComment } = parseCommands(text, name);
+  return storyOf(parseCommands(text, name), name);
+}
+
+/** Like `readStory`, for the text of `writeShort`. No comment ends a line there, so a `#` in a command is data. */
+export function readShort(text: string, name: string): Line[] {
+  return storyOf(
+    parseCommands(text, name, (line) => [line, ""]),
+    name,
+  );
+}
+
+function storyOf({ commands, closingComment }: Parsed, name: string): Line[] {
   const lines = commands.flatMap((current) => linesOf(current, `${name}:${current.line}`));
   const last = lines.at(-1);
   if (last === undefined) throw new DatadrivenSyntaxError(`${name} has no commands`);
@@ -53,7 +69,7 @@ export function skippedLines(text: string, name: string): string[] {
 }
 
 /** Output lies between a separator and the next empty line. Even there, a line that does not look like output is a command. */
-function parseCommands(text: string, name: string): { commands: readonly Written[]; closingComment: string } {
+function parseCommands(text: string, name: string, split = splitComment): Parsed {
   const commands: Written[] = [];
   const lines = text.split(/\r?\n/).entries();
   const isTranscript = /^----\s*$/m.test(text);
@@ -67,9 +83,7 @@ function parseCommands(text: string, name: string): { commands: readonly Written
     else if (words.startsWith("#")) comment.push(words.slice(1).trim());
     else if (recorded !== undefined && looksLikeOutput(words)) recorded.push({ words, line });
     else {
-      const [whole, atEnd] = splitComment(
-        isTranscript ? continued(words, () => lines.next().value?.[1]) : words,
-      );
+      const [whole, atEnd] = split(isTranscript ? continued(words, () => lines.next().value?.[1]) : words);
       if (atEnd !== "") comment.push(atEnd);
       const command = parseCommand(whole, `${name}:${line}`);
       commands.push({ ...command, comment: comment.join("\n"), line, recorded: [] });

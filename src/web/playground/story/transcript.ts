@@ -31,9 +31,9 @@ export function isOutput(line: string): boolean {
   return /^\d/.test(line) ? AFTER_ID.test(line) : looksLikeOutput(line);
 }
 
-/** Splits a command from the comment at the end of its line, which begins at a word with a leading `#`. A word such as `#8` is data. */
+/** Splits a command from the comment at the end of its line, which begins at a `#` that stands alone. A word such as `#a` is data. */
 export function splitComment(line: string): [command: string, comment: string] {
-  const at = line.trimStart().startsWith("#") ? -1 : line.search(/\s#(?!\d)/);
+  const at = line.trimStart().startsWith("#") ? -1 : line.search(/\s#(?!\S)/);
   return at < 0 ? [line, ""] : [line.slice(0, at).trimEnd(), line.slice(at + 2).trim()];
 }
 

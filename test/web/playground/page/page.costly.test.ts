@@ -138,7 +138,7 @@ test("a value is written as it was typed, also in a link, or is refused", async 
   };
   const kept = ["x=1", "x=", "a==b,c", "🚀", '"7" #8'];
   for (const value of kept) await write(value);
-  for (const value of ["f(x)", "=1", "a #b", "a  b", "a\\"]) {
+  for (const value of ["f(x)", "=1", "a # b", "a  b", "a\\"]) {
     await write(value);
     await page.says("Error: a value cannot contain");
   }

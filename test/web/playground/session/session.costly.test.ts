@@ -10,6 +10,7 @@ import { pack, unpack } from "../../../../src/web/playground/session/link.js";
 import { CommandRefused, MAX_STEPS, Session } from "../../../../src/web/playground/session/session.js";
 import { randomIntOf } from "../../../../src/web/playground/story/arguments.js";
 import {
+  readShort,
   readStory,
   skippedLines,
   writeShort,
@@ -124,13 +125,21 @@ describe("hand-written stories", () => {
   });
 
   test("a comment may end a line, or follow the last command", () => {
-    const text = "cluster 1\n# Before.\npropose 1 a#b # Why (not)?\nrun ticks=2\n# The end.\n";
+    const text = "cluster 1\n# Before.\npropose 1 a#b #c # Why (not)?\nrun ticks=2\n# The end.\n";
     expect(readStory(text, "by hand").slice(1)).toMatchObject([
-      { command: "propose 1 a#b", comment: "Before.\nWhy (not)?" },
+      { command: "propose 1 a#b #c", comment: "Before.\nWhy (not)?" },
       { command: "run", comment: "" },
       { command: "run", comment: "The end." },
     ]);
     expect(transcribe("cluster 1 # Alone.\n----\n", "by hand")).toBe("cluster 1 # Alone.\n----\nok\n");
+  });
+
+  test("a link keeps every # of a command", () => {
+    const text = "cluster 1\n# A comment.\npropose 1 #a # b\n";
+    expect(readShort(text, "the link")[1]).toMatchObject({
+      command: "propose 1 #a # b",
+      comment: "A comment.",
+    });
   });
 
   test("commands can be indented, and lines can end in CRLF", () => {
