@@ -1,4 +1,4 @@
-// The receipts of 40 keys a second, in processes with a small heap. `KEY_HOURS=24` runs it for a whole day, which takes minutes.
+// The receipts of 40 keys a second, in processes with a small heap. `KEY_HOURS=24` runs it for a whole day.
 
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -20,11 +20,13 @@ import { temporaryFolder } from "../support/temporary-folder.js";
 const CHILD = fileURLToPath(new URL("day-of-keys-node.mjs", import.meta.url));
 const INTERVAL_MS = 25;
 const KEYS = (Number(process.env["KEY_HOURS"] ?? 0.125) * 3_600_000) / INTERVAL_MS;
+/** Only the last keys are stored one by one, which leaves the same pages, but takes much longer. */
+const SINGLE_KEYS = 100_000;
 const KEYS_PER_FLUSH = 1_000;
 const TIMEOUT_MS = 120_000 + KEYS / 2;
 const CLUSTER_ID = "restored";
 
-/** Stores each receipt by itself, as a write of the log at this rate does. Returns the bytes that the log has gained. */
+/** At this rate, each write of the log stores one receipt. Returns the bytes that the log has gained. */
 async function storeReceipts(dataDir: string): Promise<number> {
   const logs = await openGroups(logFolder(dataDir), { clusterId: CLUSTER_ID });
   const { usedBytes } = logs.stats();
@@ -36,7 +38,7 @@ async function storeReceipts(dataDir: string): Promise<number> {
   for (let index = 1; index <= KEYS; index += 1) {
     const entry = newNormalEntry(1n, BigInt(index), command);
     receipts.applied({ ...entry, context: tagOf(`key ${index}`, request, false) }, Buffer.from("first"));
-    receipts.seal();
+    if (KEYS - index < SINGLE_KEYS) receipts.seal();
     clock.jump(INTERVAL_MS);
     if (index % KEYS_PER_FLUSH === 0) await receipts.save();
   }
