@@ -57,7 +57,7 @@ test(
     await original.write("command");
     await saveBackup(original, join(folder, "backup"));
     await original.close();
-    // A restore raises the index, which leaves room for the receipts below it.
+    // The jump after a restore raises the index, which leaves room for the receipts below it.
     const dataDir = join(folder, "1");
     await restoreBackup(join(folder, "backup"), {
       id: 1,
@@ -65,6 +65,14 @@ test(
       clusterId: CLUSTER_ID,
       dataDir,
     });
+    const restored = await startNode(first, {
+      ...quickOptions([first]),
+      clusterId: CLUSTER_ID,
+      dataDir,
+      stateMachine,
+    });
+    await restored.write("command", { deadlineMs: TIMEOUT_MS });
+    await restored.close();
 
     const bytesPerKey = (await storeReceipts(dataDir)) / KEYS;
     console.log(`${KEYS} keys and their results take ${bytesPerKey.toFixed(1)} bytes each`);
