@@ -125,12 +125,12 @@ describe("one group among others", () => {
     },
   );
 
-  test("each recovery adds a jump to those that a folder has missed, unless it only repeats the last one", async () => {
+  test("a jump stays due through further recoveries before the next start", async () => {
     const dir = await stoppedGroups();
     for (const newClusterId of ["second", "second", "third", "third"])
       await rewriteTo(dir, { group: 7n, members: ALONE, newClusterId });
     const log = await openGroup(await openGroups(dir, { clusterId: "third" }), 7n);
-    expect(log.membership.pendingJumps).toBe(2);
+    expect(log.membership.pendingJumps).toBe(1);
   });
 
   test("compacted or replaced membership changes are ignored", async () => {
