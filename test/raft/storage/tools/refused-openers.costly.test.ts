@@ -14,7 +14,7 @@ import { MembershipRewrite } from "../../../../src/raft/storage/tools/membership
 import { crc32 } from "../../../../src/util/checksum.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
-import { contents, entriesOf, MEMBERS, numbered, openLog, writeOf } from "../support.js";
+import { contents, entriesOf, MEMBERS, numbered, openLog, WITHOUT_TIMERS, writeOf } from "../support.js";
 
 const OPENERS: Readonly<Record<string, (dir: string) => Promise<unknown>>> = {
   "another node": (dir) => openLog(dir),
@@ -49,6 +49,8 @@ async function live(dir: string): Promise<void> {
     snapshots,
     bootstrap: MEMBERS,
     compactFileBytes: Number.POSITIVE_INFINITY,
+    // The flush of an idle log would run beside these steps, which then change the files during an attempt.
+    clock: WITHOUT_TIMERS,
   });
   await log.append(writeOf(entriesOf(2, 20, 1), 20));
   const made = await snapshots.create(metadata, MEMBERS, (sink) => sink(Buffer.from("a state")));
