@@ -37,6 +37,7 @@ describe("mutual TLS", () => {
     one.snapshots.bodies.set("s-1", new Uint8Array(300_000));
     one.transport.send([append(1n, 2n, 1n), snapshotMessage(1n, 2n, "s-1", 300_000)]);
     await two.inbox.until((inbox) => inbox.stepped.length === 2);
+    expect(two.snapshots.bodies.get("s-1")).toHaveLength(300_000);
   });
 
   it("rejects a peer that is not on the allow-list, and reports its name", async () => {

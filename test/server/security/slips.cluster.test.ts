@@ -4,6 +4,7 @@ import { chmodSync, mkdirSync, readdirSync, rmSync, statSync, symlinkSync, write
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { runInProcess } from "../../cli/recorded-output.js";
 import { shop, startShop, startShopNode } from "../../database/client/shop.js";
 import { addressesFor, startHost } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -33,7 +34,10 @@ test("a group does not open with tokens that its host lacks", async () => {
 
 test("a program may pass its own settings beside the options that use them", async () => {
   const tokensFile = newTokensFile();
-  await startShop(Object({ tokensFile, accessKey: "key", access: { tokensFile } }));
+  const { address } = await startShop(Object({ tokensFile, accessKey: "key", access: { tokensFile } }));
+  expect((await runInProcess("table", "scan", "stock", "-e", address)).notes).toContain(
+    "requires an access token",
+  );
 });
 
 test("a folder that has required tokens starts without them only after its mark is deleted", async () => {

@@ -133,7 +133,9 @@ describe("a group that forms with all voters", () => {
     await group.propose((await group.elect()).id, "written");
     group.crash(1n);
     for (const id of [2n, 3n]) await group.restart(group.crash(id), FORMING);
-    await group.propose((await group.elect()).id, "again");
+    const { id, machine } = await group.elect();
+    await group.propose(id, "again");
+    expect(machine.commands).toEqual(["written", "again"]);
     await group.stop();
   });
 });

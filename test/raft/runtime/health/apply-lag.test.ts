@@ -58,7 +58,8 @@ describe.each(["follower", "other"] as const)("while the %s lags", (which) => {
     const releaseCurrent = holdMachine(current);
     await write(group, leader);
     group.crash(leader.id);
-    await group.elect();
+    const { node } = await group.elect();
+    expect(node.applied).toBeLessThan(node.commit);
     release();
     releaseCurrent();
     await group.stop();
