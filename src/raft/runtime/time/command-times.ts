@@ -1,6 +1,7 @@
 // Gives commands their time, on a node whose state machine uses it. The node compares its clock with those of the other members
 // before its first command as a leader, and about once a minute while commands are applied. No timer does that, so idle groups sleep.
 
+import { type Clock, wallClockMsOf } from "../../../util/clock.js";
 import type { Proposal, RawNode } from "../../core/raw-node.js";
 import type { NodeId, Term } from "../../core/types.js";
 import { RaftNodeError } from "../errors.js";
@@ -27,11 +28,13 @@ export interface MemberClocks {
 }
 
 /** A bare `RaftNode` has no call by which it could ask a member. */
-const OWN_CLOCK: MemberClocks = {
-  wallClockMs: () => Date.now(),
-  clockOf: async () => undefined,
-  lacksStamps: () => false,
-};
+function onlyOwn(clock: Clock): MemberClocks {
+  return {
+    wallClockMs: () => wallClockMsOf(clock),
+    clockOf: async () => undefined,
+    lacksStamps: () => false,
+  };
+}
 
 interface TimesContext extends Pick<NodeContext, "clock" | "logger" | "term" | "isLeader" | "wake" | "fail"> {
   readonly node: RawNode;
@@ -49,7 +52,7 @@ export class CommandTimes {
 
   constructor(
     private readonly context: TimesContext,
-    private readonly members: MemberClocks = OWN_CLOCK,
+    private readonly members: MemberClocks = onlyOwn(context.clock),
   ) {
     const { clock, logger } = context;
     this.#clock = new GroupClock({ clock, logger, wallClockMs: () => members.wallClockMs() });
