@@ -46,7 +46,8 @@ test.each([{ idempotencyKey: "" }, { idempotencyKey: "k".repeat(256) }, { ...KEY
 test.each([
   ["write", { idempotency_key: "a" }, "idempotencyKey"],
   ["write", { ...KEY, "Idempotency-Key": "a" }, "idempotencyKey"],
-  ["write", { deadline: 1 }, "deadlineMs"],
+  ["write", { idempotentKey: "a" }, "idempotencyKey"],
+  ["write", { deadline_ms: 1 }, "deadlineMs"],
   ["write", { singal: AbortSignal.abort() }, "signal"],
   ["read", { afterIndex: 1n }, "after"],
   ["read", { consistancy: "serializable" }, "consistency"],
@@ -64,9 +65,23 @@ test("write and read take the whole context of a task or a program as their opti
   await using cluster = await start(ListMachine, 1);
   const node = cluster.node(1);
   const task = await cluster.run(new Promise<object>((resolve) => node.whileLeader(resolve)));
-  const own = { deadlineMs: 1_000, deadline: new Date(), afterWrite() {}, actor: "ada", signer: "bob" };
+  const names = [
+    ...["deadline", "deadlineAt", "retryAfterMs", "afterCommit", "alter", "actor", "signalName", "signals"],
+    ...["signer", "aligns", "deviceFingerprint", "sequential", "potential"],
+  ];
+  const own = { ...Object.fromEntries(names.map((name) => [name, 1])), afterIndex: undefined };
   for (const context of [task, own]) await node.write("a", context);
   for (const context of [task, own]) expect(await node.read(({ list }) => list, context)).toEqual(["a", "a"]);
+});
+
+test("a retry that overwrites its large result does not change that of another", async () => {
+  await using cluster = await start(ListMachine, 1);
+  const write = () => cluster.node(1).write("a".repeat(10_000), KEY);
+  const first = await write();
+  const [one, other] = await Promise.all([write(), write()]);
+  one.result.fill(0);
+  expect([one.result[0], other.result.equals(first.result)]).toEqual([0, true]);
+  expect(await write()).toEqual(first);
 });
 
 test("a bare node refuses a key", async () => {
