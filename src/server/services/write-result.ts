@@ -1,8 +1,34 @@
-// Checks the result of a user's state machine before it becomes a response. A bare node hands any value to its proposer.
+// Checks the result of a user's state machine before it becomes a response. A bare node hands any value to its proposer,
+// and the same bytes to all retries of a key.
 
+import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import { shown } from "../../util/shown.js";
+
+const originals = new WeakMap<ProposeResult, ProposeResult>();
+
+/** Copies a result that the retries of a key share when it is first read, because the caller may overwrite it. */
+export function withOwnResult(shared: ProposeResult): { result: Buffer; readonly index: LogIndex } {
+  let copy: Buffer | undefined;
+  const written = {
+    get result(): Buffer {
+      copy ??= Buffer.from(shared.result);
+      return copy;
+    },
+    set result(bytes: Buffer) {
+      copy = bytes;
+    },
+    index: shared.index,
+  };
+  originals.set(written, shared);
+  return written;
+}
+
+/** Spares the copy of `withOwnResult`, for a caller that only sends the result. */
+export function withoutCopy(written: ProposeResult): ProposeResult {
+  return originals.get(written) ?? written;
+}
 
 /** @throws RaftNodeError `outcomeUnknown` if the result is not bytes */
 export function requireBytes(applied: ProposeResult): ProposeResult {

@@ -51,15 +51,34 @@ test("a caller without a token retries on every node, although a follower forwar
   for (const node of nodes) expect(await call("touch", {}, node)).toBe("run 1 is number 1");
 });
 
+test("a write with a fingerprint is not overtaken by the next one", async () => {
+  const routes: EmbedOptions<ListMachine>["routes"] = (replica) => (router) =>
+    router.rpc(Topics.method.touch, async ({ value }, context) => {
+      const [first, second] = await Promise.all([
+        replica.write("first", { ...commandOptions(context), fingerprint: value }),
+        replica.write("second", { idempotencyKey: undefined }),
+      ]);
+      return { value: first.index < second.index ? "in order" : "overtaken" };
+    });
+  const { nodes } = await startForTenants(2, { stateMachine: () => new ListMachine(), routes }, true);
+  // The first key of a group waits for the members.
+  for (const node of nodes) await node.write("earlier", { idempotencyKey: "earlier" });
+  for (const [at, node] of [...nodes, ...nodes].entries()) {
+    const options = { headers: { "idempotency-key": `order-${at}` } };
+    const { value } = await createClient(Topics, transportTo(node)).touch({ value: "request" }, options);
+    expect(value).toBe("in order");
+  }
+});
+
 test("beside a member with 0.15.0, a key gets the bare fingerprint, and a retry finds either form", async () => {
   const { call, node, authorizationOf } = await start(1);
   const exist = vi.spyOn(OlderMembers.prototype, "exist");
   onTestFinished(() => exist.mockRestore());
   for (const isMixed of [true, false]) {
     const headers = { authorization: authorizationOf("acme"), "idempotency-key": `${isMixed}` };
-    exist.mockResolvedValue(isMixed);
+    exist.mockReturnValue(isMixed);
     const first = await call("touch", headers);
-    exist.mockResolvedValue(!isMixed);
+    exist.mockReturnValue(!isMixed);
     expect(await call("touch", headers)).toBe(first);
   }
   // This is what 0.15.0 sends for such a call.

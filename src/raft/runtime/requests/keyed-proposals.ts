@@ -14,6 +14,7 @@ import type { KnownResult } from "../ports/receipts.js";
 import { outcomeDisplaced } from "../receipts/key-rules.js";
 import type { KeyedWrites } from "../receipts/keyed-writes.js";
 import type { Receipt } from "../receipts/receipt-tables.js";
+import { markAsShared } from "../receipts/shared-results.js";
 import { keyWord } from "../receipts/tag.js";
 import type { EntryCalls, EntryWaiter } from "./entry-calls.js";
 
@@ -164,10 +165,15 @@ export class KeyedProposals<P extends KeyedProposal> {
   }
 }
 
-/** Resolves as soon as one member has the result. */
+/** Resolves as soon as one member has the result, which all waiting retries share. */
 function bestOf(answers: readonly Promise<KnownResult>[]): Promise<KnownResult> {
   return new Promise((resolve) => {
-    for (const answer of answers) void answer.then((known) => typeof known !== "string" && resolve(known));
+    const take = (known: KnownResult): void => {
+      if (typeof known === "string") return;
+      markAsShared(known);
+      resolve(known);
+    };
+    for (const answer of answers) void answer.then(take);
     void Promise.all(answers).then((all) => resolve(all.includes("pending") ? "pending" : "none"));
   });
 }

@@ -25,7 +25,7 @@ export interface KeyedWriteParts {
   /** Default: no caller has a name. */
   readonly callerName?: (origin: CallOrigin) => string;
   /** Default: there are none. */
-  readonly olderMembers?: Pick<OlderMembers, "exist">;
+  readonly olderMembers?: Pick<OlderMembers, "exist" | "survey" | "pendingSurvey">;
 }
 
 type Options = WriteOptions & OptionsWithKeys;
@@ -40,6 +40,18 @@ const SHARED_FINGERPRINT =
   "two commands of one call have the same fingerprint, so a retry could take one for the other: let each fingerprint identify its " +
   "command, or omit it and take the time from the now of apply. To repeat a write that has failed, pass the same bytes";
 
+/** Returns a client whose writes do not overtake one that waits for the versions of the members. */
+export function inOrder({ client, olderMembers }: KeyedWriteParts): KeyedWriteParts["client"] {
+  return {
+    write(command, options, tag) {
+      const survey = olderMembers?.pendingSurvey;
+      if (survey === undefined) return client.write(command, options, tag);
+      const bytes = Buffer.from(bytesOf(command));
+      return survey.then(() => client.write(bytes, options, tag));
+    },
+  };
+}
+
 export function writeWithKey(
   parts: KeyedWriteParts,
   command: Uint8Array | string,
@@ -53,7 +65,7 @@ export function writeWithKey(
   if (!takesKeys) throw invalid(NO_KEYS);
   const fingerprint = fingerprintOf(options);
   const origin = fingerprint === undefined ? undefined : options[CALL_ORIGIN];
-  // A write with an origin is sent in a later turn, when its caller may have reused the buffer.
+  // A write with an origin may be sent in a later turn, when its caller may have reused the buffer.
   const bytes = origin === undefined ? bytesOf(command) : Buffer.from(bytesOf(command));
   const request = digestOf(fingerprint ?? bytes);
   if (fingerprint !== undefined) requireOwnFingerprint(ofCall, request, bytes);
@@ -83,7 +95,9 @@ function withOrigin(send: Send, origin: CallOrigin, { callerName, olderMembers }
   const scope = JSON.stringify([method?.parent.typeName, method?.name, callerName?.(origin) ?? ""]);
   return async (key, bare) => {
     const scoped = digestOf(bare + scope);
-    const [first, second] = (await olderMembers?.exist()) === true ? [bare, scoped] : [scoped, bare];
+    const survey = olderMembers?.survey();
+    if (survey !== undefined) await survey;
+    const [first, second] = olderMembers?.exist() === true ? [bare, scoped] : [scoped, bare];
     try {
       return await send(key, first);
     } catch (error) {

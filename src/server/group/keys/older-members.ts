@@ -20,19 +20,37 @@ export class OlderMembers {
     private readonly clock: Pick<Clock, "nowMs">,
   ) {}
 
-  /** A member that has never responded does not count, and one that has reported a newer version is not asked again. */
-  async exist(): Promise<boolean> {
-    const { node, reports, clock } = this;
-    const doubtful = [...node.membership.addresses].filter(
+  /** The responses that writes are waiting for. */
+  get pendingSurvey(): Promise<unknown> | undefined {
+    return this.#survey;
+  }
+
+  /** Call it after `survey`. A member that has never responded does not count. */
+  exist(): boolean {
+    return this.#doubtful().some(([id]) => this.reports.lastOf(id)?.entryFormat === 0);
+  }
+
+  /** Asks the members that may be older. Returns undefined if there is nothing to wait for. */
+  survey(): Promise<unknown> | undefined {
+    const nowMs = this.clock.nowMs();
+    if (this.#survey !== undefined || nowMs < this.#validUntilMs) return this.#survey;
+    const responses = this.#doubtful().flatMap(([id, address]) => this.#ask(id, address) ?? []);
+    this.#validUntilMs = nowMs + SURVEY_VALID_MS;
+    if (responses.length === 0) return undefined;
+    this.#survey = Promise.allSettled(responses);
+    // The waiting writes continue right after this callback, so no new one can come between them.
+    void this.#survey.then(() => {
+      this.#survey = undefined;
+    });
+    return this.#survey;
+  }
+
+  /** A member that has reported a newer version is not asked again. */
+  #doubtful(): (readonly [id: NodeId, address: string])[] {
+    const { node, reports } = this;
+    return [...node.membership.addresses].filter(
       ([id]) => id !== node.id && (reports.lastOf(id)?.entryFormat ?? 0) === 0,
     );
-    if (doubtful.length === 0) return false;
-    if (clock.nowMs() >= this.#validUntilMs) {
-      this.#validUntilMs = clock.nowMs() + SURVEY_VALID_MS;
-      this.#survey = Promise.all(doubtful.map(([id, address]) => this.#ask(id, address)));
-    }
-    await this.#survey;
-    return doubtful.some(([id]) => reports.lastOf(id)?.entryFormat === 0);
   }
 
   #ask(id: NodeId, address: string): Promise<void> | undefined {

@@ -305,13 +305,11 @@ describe("a result", () => {
     expect(node.indexOf("large")).toBe(6);
   });
 
-  test("is one copy for all retries, until a caller overwrites it", () => {
+  test("is one copy for all retries", () => {
     const node = new Node();
     node.apply(5, "large", Buffer.alloc(MIB, 1));
     const first = node.receipts.resultAt(5n);
     expect(node.receipts.resultAt(5n) === first).toBe(true);
-    if (typeof first !== "string") first.fill(0);
-    expect(node.receipts.resultAt(5n)[0]).toBe(1);
   });
 });
 

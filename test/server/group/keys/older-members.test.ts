@@ -29,14 +29,15 @@ test("a member counts as older until it responds with a newer version, also whil
   const verdicts: boolean[] = [];
   for (const entryFormat of [undefined, 0, undefined, 1, undefined]) {
     Object.assign(peer, { entryFormat, nowMs: peer.nowMs + 60_000 });
-    verdicts.push(await members.exist());
+    await members.survey();
+    verdicts.push(members.exist());
   }
   expect(verdicts).toEqual([false, true, true, false, false]);
 });
 
 test("a member that has just been silent delays no further write", async () => {
   const { members, peer } = await start();
-  await members.exist();
+  await members.survey();
   Object.assign(peer, { hangs: true, nowMs: 2_000 });
-  expect(await members.exist()).toBe(false);
+  expect([members.survey(), members.exist()]).toEqual([undefined, false]);
 });
