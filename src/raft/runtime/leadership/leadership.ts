@@ -13,7 +13,7 @@ import type { NodeRole } from "../status/status.js";
 export interface LeadershipContext extends Pick<NodeContext, "clock" | "logger" | "metrics" | "wake"> {
   readonly id: NodeId;
   readonly events: Pick<EventHub, "emit">;
-  readonly peers: Pick<Peers, "membership" | "reportedRemoved">;
+  readonly peers: Pick<Peers, "membership" | "reportedRemoved" | "leaderChanged">;
 }
 
 export class Leadership {
@@ -71,6 +71,7 @@ export class Leadership {
     if (before.raftState === "leader" && softState.raftState !== "leader" && !isNewTerm)
       requests.reads.failUnconfirmed();
     if (softState.leaderId !== before.leaderId) {
+      peers.leaderChanged(leaderId);
       if (leaderId !== undefined) peers.reportedRemoved = false;
       // The leaderless period between two leaders does not count as a change.
       if (leaderId !== undefined) metrics.count("leaderChanges");

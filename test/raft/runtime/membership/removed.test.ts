@@ -89,6 +89,28 @@ test("a candidate whose addition is committed but not applied is not seen as rem
   await group.stop();
 });
 
+test("a node that has missed the return of a removed one follows it as the leader", async () => {
+  const { group, leader, follower: returning, other } = await settledGroup();
+  const step = { type: "addVoter", id: returning.id, address: addressOf(returning.id) } as const;
+  const late = await group.add(4n);
+  await resultOf(group, leader.node.addLearner(late.id, addressOf(late.id)));
+  await group.clock.advance(ELECTION_MS);
+  await resultOf(group, leader.node.removeNode(returning.id));
+  await group.clock.advance(ELECTION_MS);
+  const inbox = group.network.inboxOf(late.id);
+  expect(inbox.admits(returning.id)).toBe(false);
+
+  group.network.isolate(late.id);
+  await resultOf(group, leader.node.changeMembership([step]));
+  await group.clock.advance(ELECTION_MS);
+  await resultOf(group, leader.node.transferLeadership(returning.id));
+  await group.propose(returning.id, "x");
+  group.network.heal();
+  await group.clock.advance(15 * ELECTION_MS);
+  expect([late.node.leaderId, late.node.applied]).toEqual([returning.id, other.node.applied]);
+  await group.stop();
+});
+
 test("a removed member stays a peer for an election timeout, or until the node stops", async () => {
   const { group, leader, follower, other } = await settledGroup();
   await resultOf(group, leader.node.removeNode(follower.id));
