@@ -35,7 +35,10 @@ export function clockProblem({ index, term }: EntryId, wallClockMs: number): str
   const why = "log indexes and terms continue by it after a restore or a recovery";
   if (wallClockMs < EARLIEST_CLOCK_MS || wallClockMs > LATEST_CLOCK_MS)
     return `${shows}, which cannot be right, and ${why}: set the clock, and try again`;
-  const ofIndex = withoutHeadStart(index, term) / INDEXES_PER_TERM;
+  const reached = withoutHeadStart(index, term);
+  // No group writes that much. Version 0.15.0 has moved such an index, so it says nothing about the time.
+  const isMoved = reached - term * INDEXES_PER_TERM > FIXED_JUMP / 2n;
+  const ofIndex = isMoved ? 0n : reached / INDEXES_PER_TERM;
   const canWait = term < termAt(wallClockMs + MAX_WAIT_MS);
   if (canWait && ofIndex <= maxOf(term, termAt(wallClockMs))) return undefined;
   return (

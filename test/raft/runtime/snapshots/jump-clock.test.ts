@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { indexAfterJump } from "../../../../src/raft/core/raft/election/jump.js";
-import { clockProblem, termAt } from "../../../../src/raft/runtime/snapshots/jump-clock.js";
+import { clockProblem, FIXED_JUMP, termAt } from "../../../../src/raft/runtime/snapshots/jump-clock.js";
 
 const NOW_MS = Date.UTC(2027, 0);
 const HOUR_MS = 3_600_000;
@@ -26,4 +26,12 @@ test.each([
   expect(indexAfterJump(termAt(NOW_MS + HOUR_MS), later.index) - first).toBe(3_600_000_000n);
   expect(clockProblem(later, NOW_MS + 300_000)).toContain("301 s behind");
   expect(clockProblem({ ...later, index: first }, NOW_MS - HOUR_MS)).toContain("3601 s behind");
+});
+
+test("a group that version 0.15.0 has moved ahead after a jump by the clock goes on", () => {
+  const term = termAt(NOW_MS) + 5n;
+  const index = indexAfterJump(termAt(NOW_MS), 10n) + FIXED_JUMP;
+  expect(clockProblem({ index, term }, NOW_MS + HOUR_MS)).toBeUndefined();
+  expect(indexAfterJump(termAt(NOW_MS + HOUR_MS), index)).toBeGreaterThan(index + FIXED_JUMP);
+  expect(clockProblem({ index, term }, NOW_MS - HOUR_MS)).toContain("3605 s behind");
 });
