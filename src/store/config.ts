@@ -81,15 +81,15 @@ export interface PlacementConfig {
   readonly members?: MembersOption | undefined;
   /**
    * Certificates for both listeners and for connections to other nodes. Either all nodes of a cluster use TLS, or none do.
-   * Default: no TLS, in which case `listen`, `http` and `advertise` must be local to this machine.
+   * Default: no TLS, in which case `listen`, `http` and `advertise` must be local to this host.
    */
   readonly tls?: TlsOptions | undefined;
   /**
-   * Accepts peers and clients on other machines without TLS. Use it only on a trusted network: without tokens, every machine on
+   * Accepts peers and clients on other hosts without TLS. Use it only on a trusted network: without tokens, every host on
    * it has full access. Default false.
    */
   readonly insecurePeers?: boolean | undefined;
-  /** Access control. Default: callers on this machine, and callers with a verified certificate, have full access. */
+  /** Access control. Default: callers on this host, and callers with a verified certificate, have full access. */
   readonly access?: AccessOptions | undefined;
   /** The length of a tick in milliseconds. An election starts after 10 ticks without a leader. Default 100. */
   readonly tickIntervalMs?: number | undefined;

@@ -20,7 +20,7 @@ export function distinctAddresses(addresses: readonly string[]): string[] {
   );
 }
 
-/** Whether the host is `0.0.0.0` or `::`, in any spelling. Whoever dials such an address reaches their own machine. */
+/** Whether the host is `0.0.0.0` or `::`, in any spelling. Whoever dials such an address reaches their own host. */
 export function isWildcardAddress(address: string): boolean {
   return /^([0.]+|\[[0.:]+\]):\d+$/.test(address);
 }

@@ -24,7 +24,7 @@ test("a certificate is accepted for exactly its validity period", () => {
     return certificateProblem({ ...REACH, tlsCert });
   };
   expect(problemAt("2025-12-31T23:59:59Z")).toMatch(
-    /crt is not valid before Jan {2}1 .* 2026 .*correct this machine/,
+    /crt is not valid before Jan {2}1 .* 2026 .*correct this host/,
   );
   expect(problemAt("2026-01-01T00:00:00Z")).toBeUndefined();
   expect(problemAt("2027-01-01T00:00:00Z")).toBeUndefined();

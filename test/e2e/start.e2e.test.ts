@@ -113,7 +113,7 @@ describe("startup errors", () => {
     const { args } = await newNode();
     expectOneSentence(
       await runAlone([...replaced(args, "--listen", "203.0.113.1:7001"), "--insecure-peers"]),
-      /not an address of this machine/,
+      /not an address of this host/,
     );
   });
 

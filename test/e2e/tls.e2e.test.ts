@@ -64,7 +64,7 @@ test("listening on a public address without TLS requires --insecure-peers", asyn
   const { args } = await nodeArgs("0.0.0.0");
   const { status, stderr } = await runAlone(args);
   expect(status).toBe(2);
-  expect(stderr).toMatch(/^error: listen 0\.0\.0\.0:\d+ can be reached from other machines.*\n$/);
+  expect(stderr).toMatch(/^error: listen 0\.0\.0\.0:\d+ can be reached from other hosts.*\n$/);
   const node = start([...args, "--insecure-peers"]);
   await node.says(/"msg":"listening"/);
   node.signal("SIGTERM");

@@ -354,7 +354,7 @@ describe("a node without tokens", () => {
 });
 
 describe("a node without tokens over HTTP/1.1", () => {
-  test("trusts a local caller only if the Host header names this machine", async () => {
+  test("trusts a local caller only if the Host header names this host", async () => {
     const { center } = await startOne({ access: undefined });
     const port = center.httpAddress?.port ?? 0;
     const status = (host: string, method: string, path: string) =>
@@ -414,7 +414,7 @@ describe("access configuration errors", () => {
     [
       "rejects a public address without authentication",
       () => ({ tls: certificate(), listen: "0.0.0.0:0" }),
-      /^listen 0\.0\.0\.0:\d+ can be reached from other machines, but callers are not authenticated: .*--tokens.*--anonymous/,
+      /^listen 0\.0\.0\.0:\d+ can be reached from other hosts, but callers are not authenticated: .*--tokens.*--anonymous/,
     ],
     [
       "rejects a missing tokens file",

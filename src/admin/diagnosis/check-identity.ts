@@ -260,7 +260,7 @@ export function checkMissedMoves(
 export function checkWildcards(members: readonly Member[]): Finding[] {
   const wildcards = members.filter(({ address }) => isWildcardAddress(address));
   return [...new Map(wildcards.map(({ id, address }) => [id, address]))].map(([id, address]) => {
-    const says = `its address ${address} is a wildcard, so nodes on other machines dial themselves`;
+    const says = `its address ${address} is a wildcard, so nodes on other hosts dial themselves`;
     return warning("address", `node ${id}`, says, remedy("wildcardAddress", id, isSoleVoter(id, members)));
   });
 }

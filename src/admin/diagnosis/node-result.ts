@@ -6,7 +6,7 @@ import { maxOf } from "../../raft/core/types.js";
 export interface NodeResponse {
   readonly endpoint: string;
   readonly metrics: MetricsResponse;
-  /** How far the node's clock is ahead of this machine's. Accurate to half the round-trip time. */
+  /** How far the node's clock is ahead of this host's. Accurate to half the round-trip time. */
   readonly clockAheadMs: number;
 }
 

@@ -34,7 +34,7 @@ export interface MemberChange {
 
 type Joining = Pick<ClusterMember, "id" | "address">;
 
-/** The check of a joining node is optional, and this machine may have no route to its address. */
+/** The check of a joining node is optional, and this host may have no route to its address. */
 const JOINING_DEADLINE_MS = 3_000;
 const RETRY_MS = 200;
 

@@ -178,7 +178,7 @@ export async function within<Options extends ClientOptions>(
   const running = new Set(host.groups.filter(isRunning).map(({ processId }) => processId));
   const addresses = (isRunningThere: boolean): string[] =>
     host.processes.filter(({ id }) => running.has(id) === isRunningThere).map(({ address }) => address);
-  // The given endpoints come first, because this machine may not reach the addresses that the nodes use.
+  // The given endpoints come first, because this host may not reach the addresses that the nodes use.
   const given = options.endpoints.filter((endpoint) => !addresses(false).includes(endpoint));
   const endpoints = given.length > 0 ? given : addresses(true);
   return endpoints.length === 0 ? options : { ...options, endpoints };

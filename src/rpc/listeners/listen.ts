@@ -89,7 +89,7 @@ function listenError(error: unknown, host: string, port: number): ListenError {
     case "ENOTFOUND":
       return new ListenError(
         "addressNotAvailable",
-        `${host} is not an address of this machine: listen on 0.0.0.0, 127.0.0.1 or an address of its own`,
+        `${host} is not an address of this host: listen on 0.0.0.0, 127.0.0.1 or an address of its own`,
         error,
       );
     default:

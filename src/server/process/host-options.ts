@@ -50,11 +50,11 @@ export interface HostOptions {
    */
   readonly tls?: TlsOptions | undefined;
   /**
-   * Accepts peers and clients from other machines without TLS. Use it only on a trusted network: without tokens, every machine on
+   * Accepts peers and clients from other hosts without TLS. Use it only on a trusted network: without tokens, every host on
    * it has full access. Default false.
    */
   readonly insecurePeers?: boolean | undefined;
-  /** Access control. By default, callers on this machine or with a verified certificate have full access, unless `expose` or `routes` limits them. */
+  /** Access control. By default, callers on this host or with a verified certificate have full access, unless `expose` or `routes` limits them. */
   readonly access?: AccessOptions | undefined;
   /**
    * The origins, such as `https://app.example`, whose pages may call your own services at `http` and `clients`. Only tokens limit what

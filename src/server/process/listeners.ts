@@ -161,7 +161,7 @@ function warnOfLoopback(logger: Logger, option: string, { host }: HostAndPort, b
   if (isIP(host) !== 0 || LOCALHOST.test(host) || !isLoopbackHost(bound.host)) return;
   logger.warn(
     { host, address: bound.host, needsAction: true },
-    `${host} resolves to the loopback address ${bound.host} here, so other machines cannot reach this node. If they must, set ${option} to ` +
-      `an address of this machine's network, or to 0.0.0.0:${bound.port}, or correct /etc/hosts`,
+    `${host} resolves to the loopback address ${bound.host} here, so other hosts cannot reach this node. If they must, set ${option} to ` +
+      `an address of this host's network, or to 0.0.0.0:${bound.port}, or correct /etc/hosts`,
   );
 }

@@ -12,7 +12,7 @@ import { isLoopbackHost, type TlsOptions } from "./tls.js";
 export interface AccessOptions {
   /**
    * Path of a TOML file of `[[token]]` tables with `name`, `roles` and `sha256`. It is reloaded while the node runs. Without it
-   * there are no tokens, and callers on this machine or with a verified certificate have full access, unless `expose`, `routes` or
+   * there are no tokens, and callers on this host or with a verified certificate have full access, unless `expose`, `routes` or
    * `serviceRoles` limits them.
    */
   readonly tokensFile?: string | undefined;
@@ -88,7 +88,7 @@ export function requireAuthentication({
     if (hasMutualTls(tls) && (name === "listen" || name === "advertise")) continue;
     if (address === undefined || isLoopbackHost(address.host)) continue;
     throw new AccessConfigInvalid(
-      `${name} ${formatAddress(address)} can be reached from other machines, but callers are not authenticated: ` +
+      `${name} ${formatAddress(address)} can be reached from other hosts, but callers are not authenticated: ` +
         "configure a CA for mutual TLS (tls.caFile; --tls-ca) or tokens (access.tokensFile; --tokens), or accept every caller (access.anonymous; --anonymous)",
     );
   }

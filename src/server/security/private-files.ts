@@ -75,7 +75,7 @@ function tryToClose(path: string): boolean {
 export function requirePrivatePeerToken(path: string, logger: Logger): void {
   if (!HAS_MODES || !allowsOthers(path, OTHERS.read) || !isReachableByOthers(dirname(realpathSync(path))))
     return;
-  const problem = "every user of this machine can read the peer token";
+  const problem = "every user of this host can read the peer token";
   // Containers get their secrets with this mode by default. They cannot change it, and usually have no other users.
   if (isMountedReadOnly(path))
     logger.warn({ file: path, needsAction: true }, `${problem}: restrict the permissions of its file`);

@@ -380,14 +380,14 @@ function connectionTls({ cert, key, ca }: TlsMaterial): ConnectionTls {
 }
 
 /**
- * Without TLS, all traffic must stay on this machine.
+ * Without TLS, all traffic must stay on this host.
  * @throws TlsConfigInvalid naming the first address that is not a loopback address
  */
 export function requireLoopback(addresses: Readonly<Record<string, HostAndPort | undefined>>): void {
   for (const [name, address] of Object.entries(addresses)) {
     if (address === undefined || isLoopbackHost(address.host)) continue;
     throw new TlsConfigInvalid(
-      `${name} ${formatAddress(address)} can be reached from other machines, but without TLS every machine on the network can read and change all data: ` +
+      `${name} ${formatAddress(address)} can be reached from other hosts, but without TLS every host on the network can read and change all data: ` +
         "configure certificates (tls; --tls-cert, --tls-key, --tls-ca), or state that the network is trusted (insecurePeers; --insecure-peers)",
     );
   }

@@ -198,7 +198,7 @@ describe("--check-config", () => {
       "a wildcard listen address",
       'listen = "0.0.0.0:1"',
       2,
-      /listen 0.0.0.0:1 can be reached from other machines/,
+      /listen 0.0.0.0:1 can be reached from other hosts/,
     ],
     ["http at the listen address", 'http = "127.0.0.1:7001"', 1, /listen .* and http .* same port/],
     ["probes at etcd's address", 'etcd = "127.0.0.1"\nprobes = "127.0.0.1:2379"', 1, /etcd .* and probes/],
@@ -207,19 +207,14 @@ describe("--check-config", () => {
     ["peer names without a CA", 'tls-cert = "no"\ntls-key = "no"\ntls-peer-names = "n"', 2, /--tls-ca/],
     ["an invalid tokens file", 'tokens = "package.json"', 1, /package.json/],
     ["a tokens path that is a folder", 'tokens = "test"', 1, /^error: .*EISDIR/],
+    ["a tokens file on another host", 'tokens = "no"', 0, /^warning: a node would not start here: .*ENOENT/],
     [
-      "a tokens file on another machine",
-      'tokens = "no"',
-      0,
-      /^warning: a node would not start here: .*ENOENT/,
-    ],
-    [
-      "an invalid tokens file with certificates on another machine",
+      "an invalid tokens file with certificates on another host",
       'tls-cert = "no"\ntls-key = "no"\ntokens = "package.json"',
       1,
       /error: .*package.json/,
     ],
-    ["certificates on another machine", 'tls-cert = "no"\ntls-key = "no"', 0, /warning: .* cannot be read/],
+    ["certificates on another host", 'tls-cert = "no"\ntls-key = "no"', 0, /warning: .* cannot be read/],
   ])("reports %s as a node would", async (_, settings, expected, message) => {
     const file = configFile(`${COMPLETE}${settings}\n`);
     const { status, notes } = await check(file);

@@ -329,8 +329,8 @@ describe("an unavailable address", () => {
 describe("a listen error from the system", () => {
   it.each([
     ["EACCES", "notPermitted", "no permission to listen on a.name:80: choose a port above 1023"],
-    ["ENOTFOUND", "addressNotAvailable", "a.name is not an address of this machine"],
-    ["EADDRNOTAVAIL", "addressNotAvailable", "a.name is not an address of this machine"],
+    ["ENOTFOUND", "addressNotAvailable", "a.name is not an address of this host"],
+    ["EADDRNOTAVAIL", "addressNotAvailable", "a.name is not an address of this host"],
     ["EMFILE", "failed", "could not listen on a.name:80: Error: listen EMFILE"],
   ])("%s is reported as %s, with its cause", async (systemCode, code, text) => {
     const cause = Object.assign(new Error(`listen ${systemCode}`), { code: systemCode });

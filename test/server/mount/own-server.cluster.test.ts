@@ -241,7 +241,7 @@ test("a node with mutual TLS refuses calls that its server has not verified", as
 
 test.each([
   [undefined, /advertise must be/],
-  ["node-1.example:7001", /can be reached from other machines/],
+  ["node-1.example:7001", /can be reached from other hosts/],
 ])("`listen: false` with advertise %s is refused at the start", async (advertise, message) => {
   await expect(unmounted({ id: 1n, address: "127.0.0.1:1" }, { advertise })).rejects.toThrow(message);
 });

@@ -1,5 +1,5 @@
 // End-to-end TLS: nodes, clients and forwarded calls over mutual TLS, certificate rotation at runtime, and the refusal to send
-// plaintext off this machine. The tests generate the certificates.
+// plaintext off this host. The tests generate the certificates.
 
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
@@ -489,7 +489,7 @@ describe("a node without TLS", () => {
     const everywhere = { listen: { host: "0.0.0.0", port } };
     await expect(embed(everywhere)).rejects.toThrow(
       new RegExp(
-        `^listen 0\\.0\\.0\\.0:${port} can be reached from other machines.*--tls-cert.*--insecure-peers`,
+        `^listen 0\\.0\\.0\\.0:${port} can be reached from other hosts.*--tls-cert.*--insecure-peers`,
       ),
     );
     await expect(embed({ http: { host: "::", port: 0 } })).rejects.toThrow(/^http \[::\]:0 can be reached/);

@@ -42,7 +42,7 @@ export function checkConnection(connection: Connection, rules: ConnectionRules):
     throw new ConnectError(
       connection === connectionKey.defaultValue
         ? "the peer's connection is unknown: pass `contextValues: raftContextValues` to the server's Connect adapter"
-        : "peers on other machines must use TLS: give every node certificates, or allow unencrypted peers on a network that you trust",
+        : "peers on other hosts must use TLS: give every node certificates, or allow unencrypted peers on a network that you trust",
       Code.PermissionDenied,
     );
   }

@@ -34,7 +34,7 @@ const ADVICE_FOR_OPERATORS =
   "it needs the node's local token, which is in ~/.raft-node/local.token of the node's user, or else in local.token in its data " +
   "folder. Run the command as that user with a loopback address, or pass that file as --token-file";
 const ADVICE_FOR_NODES =
-  "only nodes may call it. A node of another machine or user must be among this node's addresses or members, or have a copy of " +
+  "only nodes may call it. A node of another host or user must be among this node's addresses or members, or have a copy of " +
   "its ~/.raft-node/local.token, or both need the same access.peerTokenFile";
 const ADVICE_FOR_CERTIFIED_NODES =
   "only nodes may call it, and their certificates have a name of tls.peerNames";
