@@ -1,11 +1,13 @@
 // The snapshots and the files of a SqliteStateMachine.
 
-import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import fs, { fstatSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { describe, expect, test } from "vitest";
 import { contentsOf } from "../../src/testing/contents-of.js";
+import { replace } from "../cli/surroundings.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { testUnlessWindows } from "../support/windows-rules.js";
 import {
   applyEntries,
   applyOn,
@@ -189,6 +191,20 @@ test("a folder of the guide's earlier store.ts is refused", () => {
   const dir = temporaryFolder();
   new DatabaseSync(join(dir, "state.db")).close();
   expect(() => open([TOPICS], dir)).toThrow("save a backup with that program");
+});
+
+testUnlessWindows("a start flushes the names that it has created, or that a kill has left", async () => {
+  const top = temporaryFolder();
+  const dir = join(top, "node", "state");
+  const flushed: number[] = [];
+  replace(fs, "fsyncSync", (descriptor: number) => flushed.push(fstatSync(descriptor).ino));
+  const unflushedOf = (folders: string[]): string[] =>
+    folders.filter((folder) => !flushed.includes(statSync(folder).ino));
+  await open([TOPICS], dir).close();
+  expect(unflushedOf([top, dirname(dir)])).toEqual([]);
+  flushed.length = 0;
+  open([TOPICS], dir);
+  expect(unflushedOf([dirname(dir), dir])).toEqual([]);
 });
 
 test("the flush follows in the background, and the write-ahead log stays bounded", async () => {

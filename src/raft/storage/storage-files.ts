@@ -1,6 +1,6 @@
 // Crash-safe file operations. A file's name is durable only once its folder has been flushed too.
 
-import { existsSync, lstatSync, mkdirSync, statSync } from "node:fs";
+import { closeSync, existsSync, fsyncSync, lstatSync, mkdirSync, openSync, statSync } from "node:fs";
 import { open, rm } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { flushHandle } from "../../util/flush-handle.js";
@@ -63,9 +63,36 @@ export async function makeFolderDurable(folder: string): Promise<void> {
     // folder can be flushed.
     return syncFolder(dirname(resolve(folder))).catch(() => {});
   }
-  const top = dirname(resolve(created));
-  for (let current = resolve(folder); current !== top; current = dirname(current)) {
-    await syncFolder(dirname(current));
+  for (const parent of parentsOf(resolve(folder), created)) await syncFolder(parent);
+}
+
+/** Like `makeFolderDurable` followed by `syncFolder`, for a constructor. It blocks the thread. */
+export function makeAndSyncFolderNow(folder: string): void {
+  const path = resolve(folder);
+  const created = makeFolder(path);
+  for (const parent of parentsOf(path, created ?? path)) {
+    try {
+      syncFolderNow(parent);
+    } catch (error) {
+      if (created !== undefined) throw error;
+    }
+  }
+  syncFolderNow(path);
+}
+
+/** Returns the folders above `folder`, up to the parent of `top`. */
+function parentsOf(folder: string, top: string): string[] {
+  const parent = dirname(folder);
+  return folder === top ? [parent] : [parent, ...parentsOf(parent, top)];
+}
+
+function syncFolderNow(folder: string): void {
+  if (process.platform === "win32") return;
+  const descriptor = openSync(folder, "r");
+  try {
+    fsyncSync(descriptor);
+  } finally {
+    closeSync(descriptor);
   }
 }
 
