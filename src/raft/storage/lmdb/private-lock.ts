@@ -6,6 +6,7 @@
 
 import { appendFileSync, existsSync, linkSync, rmSync, statSync, symlinkSync, writeFileSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
+import { hasCode } from "../../../util/thrown.js";
 import { makeFolder } from "../storage-files.js";
 
 const LINK_ENDING = "-writer";
@@ -17,14 +18,16 @@ const MODE = 0o664;
 
 /**
  * Opens an LMDB file so that other processes cannot undo its commits by opening it too. They share no lock with this one, so the
- * pages may change while they read, and none of them may write. The file and its folder are created if they do not exist.
+ * pages may change while they read, and they must use `readOnly`. The file and its folder are created if they do not exist.
+ *
+ * Only the process that has locked the data folder may call this, because a second caller would share its lock file.
  * @param open must open the path that it receives, as a file: `(path) => open({ path, noSubdir: true })`
  */
 export function withPrivateLock<Environment>(file: string, open: (path: string) => Environment): Environment {
   const link = file + LINK_ENDING;
   makeFolder(resolve(dirname(file)));
   appendFileSync(file, "", { mode: MODE });
-  allocate(privateLockOf(file));
+  allocateLock(file);
   // A crash may have left a hard link to a file that was replaced since.
   rmSync(link, { force: true });
   const isLinked = tryToLink(file, link);
@@ -47,9 +50,18 @@ export function companionsOf(file: string): string[] {
 }
 
 /** LMDB maps its lock file without allocating it, which crashes the process on a full disk. The file is kept for the next start. */
-function allocate(lock: string): void {
-  const bytes = statSync(lock, { throwIfNoEntry: false })?.size ?? 0;
-  if (bytes < LOCK_BYTES) writeFileSync(lock, Buffer.alloc(LOCK_BYTES), { mode: MODE });
+function allocateLock(file: string): void {
+  const lock = privateLockOf(file);
+  if ((statSync(lock, { throwIfNoEntry: false })?.size ?? 0) >= LOCK_BYTES) return;
+  const fill = (): void => writeFileSync(lock, Buffer.alloc(LOCK_BYTES), { mode: MODE });
+  try {
+    fill();
+  } catch (error) {
+    if (!hasCode(error, "ENOSPC", "EDQUOT")) throw error;
+    // The usual lock file has the same size. A program that needs it creates it again.
+    tryToRemove(file + SHARED_LOCK_ENDING);
+    fill();
+  }
 }
 
 /**
