@@ -12,6 +12,11 @@ export class Rejection<Code extends string = string, Details = unknown> {
     readonly message: string,
     readonly details: Details,
   ) {}
+
+  /** @internal Names it in the failure of a state machine that does not support rejections. */
+  toString(): string {
+    return `reject(${JSON.stringify(this.code)}, ${JSON.stringify(this.message)})`;
+  }
 }
 
 /** The `ErrorDetail.reason` by which a remote caller learns that a handler or a query has thrown. */

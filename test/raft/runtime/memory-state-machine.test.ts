@@ -4,6 +4,7 @@
 import { Readable } from "node:stream";
 import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
+import { reject } from "../../../src/database/handlers/reject.js";
 import type { LogIndex } from "../../../src/raft/core/types.js";
 import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { StateMachineSnapshot } from "../../../src/raft/runtime/ports/state-machine.js";
@@ -380,4 +381,13 @@ describe("a state that consists only of functions", () => {
     const [first, second] = [open(), open()];
     expect([applyOne(first, ""), applyOne(first, "a"), applyOne(second, "b")]).toEqual(["", "a", "b"]);
   });
+});
+
+test("the failure of a state that throws a rejection names the rejection", () => {
+  const state = new Bytes();
+  state.apply = () => {
+    throw reject("busy", "try later");
+  };
+  const commands = [{ index: 2n, term: 1n, data: Buffer.of(1) }];
+  expect(() => new MemoryStateMachine(state).apply(commands, 2n)).toThrow('reject("busy", "try later")');
 });
