@@ -51,6 +51,26 @@ describe("the contract of a state machine holds without a compare function", () 
   for (const { name, run } of cases) if (!name.includes("crash during apply")) test(name, run);
 });
 
+describe("the contract runs a migration before the first command that needs it", () => {
+  const migrations = [TOPICS, "", "ALTER TABLE topics ADD COLUMN owner"];
+  const setOwner = "UPDATE topics SET owner = 'me'";
+  function check(...commands: Buffer[]): Promise<void> {
+    const all = [command(topic("a")), ...commands, command(topic("b")), command(topic("c"))];
+    const cases = stateMachineContract((dir) => release(migrations)({ dir }), all);
+    const { run } = cases.find(({ name }) => name.includes("in any batches")) ?? expect.fail("no such case");
+    return run();
+  }
+
+  test("so a new command finds its column", async () => {
+    await expect(check(command(setOwner, { format: 3 }))).resolves.toBeUndefined();
+  });
+
+  test("and no earlier, so an old command that needs the column fails", async () => {
+    const checked = check(command(setOwner), command(setOwner, { format: 3 }));
+    await expect(checked).rejects.toThrow("no such column: owner");
+  });
+});
+
 describe("a rejection", () => {
   const REFUSED: readonly (readonly [Step, string])[] = [
     ["INSERT INTO u (name) VALUES ('a')", "alreadyExists"],

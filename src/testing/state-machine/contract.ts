@@ -8,6 +8,7 @@ import { SerialQueue } from "../../util/serial-queue.js";
 import type { ContractCase } from "../contract-case.js";
 import { Bench } from "./bench.js";
 import { CRASH_RULES } from "./crash-rules.js";
+import { withMigrations } from "./migrations.js";
 import { settlesWithin } from "./real-time.js";
 import { RULES } from "./rules.js";
 
@@ -41,15 +42,19 @@ export function stateMachineContract<M extends StateMachine>(
         for (const [, earlier] of ALL_RULES.slice(0, at)) await earlier(bench);
         throw failure;
       });
-    return { name, run: () => queue.add(() => runCase(new Bench(subject), check)) };
+    const run = async (): Promise<void> => {
+      const log = await runCase(new Bench(subject), withMigrations);
+      await runCase(new Bench({ ...subject, commands: log }), check);
+    };
+    return { name, run: () => queue.add(run) };
   });
 }
 
-async function runCase(bench: Bench, check: (bench: Bench) => Promise<void>): Promise<void> {
+async function runCase<T>(bench: Bench, check: (bench: Bench) => Promise<T>): Promise<T> {
   const checked = check(bench);
   const hasEnded = await settlesWithin(DEADLINE_MS, checked);
   await settlesWithin(CLOSE_MS, Promise.allSettled([...bench.dirs.keys()].map((open) => bench.close(open))));
   rmSync(bench.root, { recursive: true, force: true });
   assert(hasEnded, `a call of the machine hangs, or the commands take more than ${DEADLINE_MS / 1_000} s`);
-  await checked;
+  return checked;
 }
