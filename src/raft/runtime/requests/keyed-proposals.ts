@@ -194,7 +194,7 @@ function pendingKey(tag: Uint8Array): number {
 function otherBytes({ index }: Receipt): RaftNodeError {
   const problem =
     `this idempotencyKey was used for another command, at index ${index}: use a new key for each command. A retry must ` +
-    "have the same bytes, or else the same fingerprint, method and caller";
+    "keep its key, and have the same bytes, or else the same fingerprint, method and caller. A handler must make its writes in the same order";
   return withFacts(invalid(problem), { condition: "keyWasReused" });
 }
 
