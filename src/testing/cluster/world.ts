@@ -38,6 +38,8 @@ export class World {
   readonly newestFormats = new Map<NodeId, number>();
   /** How far the wall clock of a node is ahead, if it is wrong. */
   readonly clockOffsetsMs = new Map<NodeId, number>();
+  /** The nodes that report a version without stamps, as 0.15.0 does. */
+  readonly lackingStamps = new Set<NodeId>();
   readonly random: Random;
   /** Sends every typed command. */
   aroundCommand = (

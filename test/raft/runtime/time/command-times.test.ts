@@ -58,6 +58,24 @@ test("a keyed command has a time, and its retry on the next leader is not applie
   expect(await next.read(timesOf)).toEqual([now]);
 });
 
+test("a new key is refused while a member knows no stamps, but a known key and a write without one are not", async () => {
+  await using setup = await withClocks({});
+  const { cluster, world, leadWith } = setup;
+  await leadWith(1);
+  const first = await cluster.node(1).write("a", { idempotencyKey: "known" });
+  world.lackingStamps.add(3n);
+  for (const node of cluster.nodes) {
+    await expect(node.write("b", { idempotencyKey: "new" })).rejects.toThrow("node 3 runs an older version");
+    expect(await node.write("a", { idempotencyKey: "known" })).toEqual(first);
+  }
+  await cluster.node(2).write("c");
+  expect(await cluster.node(3).read(timesOf)).toHaveLength(2);
+
+  world.lackingStamps.clear();
+  await cluster.node(2).write("b", { idempotencyKey: "new" });
+  expect(await cluster.node(3).read(timesOf)).toHaveLength(3);
+});
+
 test("a command from a release that did not use the time has none", async () => {
   await using cluster = await testCluster({ upgradeFrom: list, machine: diary });
   await cluster.node(1).write("old");
