@@ -180,6 +180,17 @@ describe("damage", () => {
     expect(await receiver.findSnapshotDamage(chunksOf(damage(body)))).toEqual(expect.any(String));
   });
 
+  test("is not suspected in a generated column that fails for an older row", async () => {
+    const machine = await withTopic("no JSON", [
+      TOPICS,
+      "ALTER TABLE topics ADD rack TEXT AS (name ->> 'rack')",
+    ]);
+    expect(await applyOn(machine, machine.commandFormats.allow(2))).toEqual([""]);
+    const body = await bodyOf(machine.snapshot());
+    expect(await machine.findSnapshotDamage(chunksOf(body))).toBeUndefined();
+    expect(await machine.findSnapshotDamage(chunksOf(withGarbageAt("no JSON", body)))).toBeDefined();
+  });
+
   test("is not suspected in a CHECK that has held only at the command's time", async () => {
     const machine = open(["CREATE TABLE t (a CHECK (a = unixepoch()))"]);
     expect(await applyOn(machine, command("INSERT INTO t VALUES (unixepoch())"))).toEqual(["[]"]);
@@ -219,6 +230,15 @@ test("the flush follows in the background, and the write-ahead log stays bounded
   expect(largest).toBeLessThan(25 * MB);
   await expect.poll(() => machine.durableIndex).toBe(machine.appliedIndex);
 });
+
+test.for(["fts5(name, content = '', columnsize = 0)", "fts4(name, content='')"])(
+  "a state is compared although its table %s cannot list its rows",
+  async (table) => {
+    const machine = await withTopic("a", [`${TOPICS}; CREATE VIRTUAL TABLE words USING ${table}`]);
+    await applyOn(machine, command("INSERT INTO words (rowid, name) VALUES (1, 'a')"));
+    expect((await contentsOf(machine)).get("topics/1")).toBe('1,"a"');
+  },
+);
 
 test("a large state is compared from a copy, which is then removed", async () => {
   const dir = temporaryFolder();

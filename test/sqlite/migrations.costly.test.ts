@@ -1,6 +1,7 @@
 // The schema of a SqliteStateMachine changes only through the log.
 
 import { expect, test } from "vitest";
+import { encodeEntry } from "../../src/sqlite/entries.js";
 import { contentsOf } from "../../src/testing/contents-of.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import {
@@ -97,6 +98,32 @@ test("a migration that calls a forbidden function only for real rows is rejected
   await expect(leader.formats.require(2)).rejects.toThrow("sqlite_version() differs between nodes");
   expect(await run(leader, "SELECT name FROM topics")).toEqual([{ name: "a" }]);
 });
+
+test.for([
+  [
+    "a message about syntax",
+    "CREATE TABLE a (b CHECK (b = 'syntax error')); INSERT INTO a SELECT name FROM topics",
+  ],
+  ["a malformed search", "CREATE VIRTUAL TABLE a USING fts5(b); SELECT * FROM topics, a WHERE a MATCH name"],
+  ["the highest rowid", "UPDATE topics SET id = 0x7fffffffffffffff"],
+] as const)("a migration in which the data causes %s is rejected", async ([, migration]) => {
+  const machine = open([TOPICS, migration]);
+  await applyOn(machine, command(topic("a.b")));
+  const [result] = await applyOn(machine, machine.commandFormats.allow(2));
+  expect(result).toContain("migration 2 has failed");
+  expect([machine.commandFormats.allowed, machine.appliedIndex]).toEqual([1, 2n]);
+});
+
+test.for(["SELECT newer_function()", "NEWER SYNTAX"])(
+  "a node whose SQLite does not know the leader's %s stops instead of rejecting the migration",
+  async (sql) => {
+    const machine = open([TOPICS, RACKS]);
+    await applyOn(machine, command(topic("a")));
+    const data = encodeEntry(Buffer.from(machine.commandFormats.allow(2)), [[2, sql]]);
+    const applying = applyEntries(machine, [{ index: 2n, term: 1n, data }]);
+    await expect(applying).rejects.toThrow("migration 2 has failed");
+  },
+);
 
 test("an old release applies nothing after the entry that allows a newer format", async () => {
   const [leader, old] = [open([TOPICS, UNIQUE]), open([TOPICS])];

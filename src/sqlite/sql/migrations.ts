@@ -5,14 +5,18 @@ import { messageOf } from "../../util/thrown.js";
 import { openForWriting } from "./connect.js";
 import { codesOf, hasResultCode, isDamage, isLocalFailure } from "./errors.js";
 import { replaceFunctions, type Stamp, TRIAL_STAMP } from "./functions.js";
+import { lastRowidFinder, ROWID_RULE } from "./last-rowid.js";
 import { IS_LOCAL_TABLE, IS_OWN_TABLE, numberOf, OWN_TABLES, STORE_POSITION } from "./tables.js";
 
 const FORBIDDEN_ACTIONS = [constants.SQLITE_TRANSACTION, constants.SQLITE_SAVEPOINT, constants.SQLITE_ATTACH];
 /** Tools that generate migrations write the first two. SQLite itself runs the others. */
 const ALLOWED_PRAGMAS =
   /^(foreign_keys|defer_foreign_keys|foreign_key_check|quick_check|data_version|page_size)$/i;
-/** Only a node whose SQLite is older than the leader's fails like this, because the leader has tried the migration at its start. */
-const UNKNOWN_SQL = /syntax error|no such (function|module)/;
+/**
+ * Only a node whose SQLite is older than the leader's fails like this, because the leader has tried the migration at its start. The
+ * same words may appear later in a message that data has caused.
+ */
+const UNKNOWN_SQL = /^(near ".*": syntax error|no such (function|module): )/s;
 
 export type Migration = readonly [format: number, sql: string];
 
@@ -38,7 +42,7 @@ export function migrateFile(
   try {
     format = migrate(db, migrations, stamp);
   } catch (error) {
-    if (isDamage(error) || isLocalFailure(error) || UNKNOWN_SQL.test(messageOf(error))) throw error;
+    if (isDamage(error) || isLocalFailure(error) || isUnknownSql(error)) throw error;
     return messageOf(error);
   }
   if (index !== undefined) db.prepare(STORE_POSITION).run(index, format);
@@ -69,6 +73,7 @@ export function migrate(
       db.prepare("INSERT INTO raft_migrations VALUES (?, ?)").run(format, sql);
       runGuarded(db, sql);
       requireNoOrphans(db);
+      if (lastRowidFinder(db, "table", "shadow")()) throw new Error(ROWID_RULE);
     } catch (cause) {
       const rule = hasResultCode(cause, "AUTH") ? ". It may have no transaction, PRAGMA or ATTACH" : "";
       const error = new Error(`migration ${format} has failed: ${messageOf(cause)}${rule}`, { cause });
@@ -91,6 +96,10 @@ export function requireSameMigrations(db: DatabaseSync, migrations: readonly Mig
         `edited. In that case, append a new one, and change this one back to:\n${stored}`,
     );
   }
+}
+
+function isUnknownSql(error: unknown): boolean {
+  return hasResultCode(error, "ERROR") && error instanceof Error && UNKNOWN_SQL.test(messageOf(error.cause));
 }
 
 /** With foreign keys on, dropping a table in order to rebuild it would delete the rows that refer to it. */

@@ -3,6 +3,7 @@
 import type { DatabaseSync, SQLOutputValue } from "node:sqlite";
 import type { ContentRecord } from "../../raft/runtime/ports/state-machine.js";
 import { asBuffer } from "../../util/bytes.js";
+import { hasResultCode } from "./errors.js";
 import { quoted, type Table, tablesOf } from "./tables.js";
 
 /** Change it with the way in which the records are listed. */
@@ -13,7 +14,14 @@ const SCHEMA = `SELECT type, name, sql FROM sqlite_schema WHERE name NOT GLOB 's
 
 export function* recordsOf(db: DatabaseSync): Generator<ContentRecord> {
   for (const { type, name, sql } of db.prepare(SCHEMA).all()) yield [`${type} ${name}`, String(sql)];
-  for (const table of tablesOf(db)) yield* rowsOf(db, table);
+  for (const table of tablesOf(db)) {
+    try {
+      yield* rowsOf(db, table);
+    } catch (error) {
+      // A full-text table without content may be unable to list its rows.
+      if (!table.isVirtual || !hasResultCode(error, "ERROR")) throw error;
+    }
+  }
 }
 
 function* rowsOf(db: DatabaseSync, { name, hasRowid }: Table): Generator<ContentRecord> {

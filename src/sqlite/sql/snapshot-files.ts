@@ -4,7 +4,7 @@ import { createReadStream } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
 import { text } from "node:stream/consumers";
 import { messageOf } from "../../util/thrown.js";
-import { isDamage } from "./errors.js";
+import { hasResultCode, isDamage } from "./errors.js";
 import { convertJsonBackup, JSON_BACKUP_START } from "./json-backup.js";
 import { type Migration, requireSameMigrations } from "./migrations.js";
 import { APPLICATION_ID, numberOf } from "./tables.js";
@@ -30,7 +30,7 @@ export async function findDamage(file: string): Promise<string | undefined> {
     using db = new DatabaseSync(file);
     // A CHECK that reads the time may have stopped holding.
     db.exec("PRAGMA synchronous = OFF; PRAGMA ignore_check_constraints = ON");
-    const finding = String(db.prepare("PRAGMA integrity_check(1)").get()?.["integrity_check"]);
+    const finding = checkIntegrity(db);
     return finding === "ok" ? undefined : finding.replaceAll("\n", " ");
   } catch (error) {
     if (isDamage(error)) return messageOf(error);
@@ -57,6 +57,17 @@ export async function adopt({ received, spare, index, migrations }: Adoption): P
   } catch (error) {
     // With its result code, it would be taken for damage in this node's own state.
     throw isDamage(error) ? new Error(`the snapshot is damaged: ${messageOf(error)}`) : error;
+  }
+}
+
+function checkIntegrity(db: DatabaseSync): string {
+  const check = db.prepare("PRAGMA integrity_check(1)");
+  try {
+    return String(check.get()?.["integrity_check"]);
+  } catch (error) {
+    // A generated column has failed for a row that is older than the column. SQLite has checked all pages before it gets there.
+    if (hasResultCode(error, "ERROR")) return "ok";
+    throw error;
   }
 }
 

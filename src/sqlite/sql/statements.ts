@@ -36,6 +36,10 @@ export class StatementCache {
     return this.#cached.get(sql) ?? this.#prepare(sql);
   }
 
+  forget(sql: string): void {
+    this.#cached.delete(sql);
+  }
+
   #prepare(sql: string): Prepared {
     // The check comes first, because some pragmas take effect when they are prepared.
     const verb = /^ *(\w*)/.exec(sql.replace(BLANK, " "))?.[1]?.toUpperCase() ?? "";

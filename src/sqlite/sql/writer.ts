@@ -13,8 +13,9 @@ import type { SqlDatabase } from "../sqlite-state.js";
 import { openForWriting } from "./connect.js";
 import { codesOf, hasResultCode, rejectionCodeOf } from "./errors.js";
 import { replaceFunctions, type Stamp } from "./functions.js";
+import { lastRowidFinder, ROWID_RULE, refuseLastRowid } from "./last-rowid.js";
 import { type AllowedVerbs, databaseOn, type Prepared, StatementCache } from "./statements.js";
-import { IS_LOCAL_TABLE, IS_OWN_TABLE, numberOf, quoted, STORE_POSITION, tablesOf } from "./tables.js";
+import { IS_LOCAL_TABLE, IS_OWN_TABLE, numberOf, STORE_POSITION } from "./tables.js";
 
 const OF_COMMANDS: AllowedVerbs = {
   verbs: ["SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH", "VALUES"],
@@ -55,6 +56,7 @@ export class Writer {
   readonly #setStamp: (stamp: Stamp | undefined) => void;
   /** SQLite checks a deferred foreign key at the commit, so the verdict would depend on how a node has batched the commands. */
   readonly #hasDeferredKeys: boolean;
+  readonly #hasLastVirtualRowid: () => boolean;
   readonly #commandDb = databaseOn((sql, use) => this.#withStatement(sql, use));
   /** It is set while a handler runs. */
   #failures: Failures | undefined;
@@ -72,6 +74,7 @@ export class Writer {
     this.#hasDeferredKeys =
       numberOf(db, "SELECT count(*) FROM sqlite_schema WHERE sql LIKE '%DEFERRED%'") > 0;
     refuseLastRowid(db);
+    this.#hasLastVirtualRowid = lastRowidFinder(db, "shadow");
     db.setAuthorizer((action, table) => {
       const denied = action === constants.SQLITE_READ ? IS_LOCAL_TABLE : IS_OWN_TABLE;
       return this.isInCommand && denied.test(table ?? "") ? constants.SQLITE_DENY : constants.SQLITE_OK;
@@ -155,6 +158,7 @@ export class Writer {
     try {
       const returned = resultOrRejection(() => run(this.#commandDb), throwUnusedRejection);
       if (failures.ending !== undefined) throw failures.ending;
+      if (this.#hasLastVirtualRowid()) return rejectionOf(new Error(ROWID_RULE));
       return returned instanceof Rejection ? returned : ownBytes(returned, "apply");
     } catch (thrown) {
       const cause = failures.ending ?? thrown;
@@ -177,6 +181,8 @@ export class Writer {
       prepared = this.#statements.get(sql);
       return use(prepared);
     } catch (error) {
+      // Node.js reports an ambiguous parameter only at a statement's first use, which a restart would repeat.
+      if (codesOf(error).code === "ERR_INVALID_STATE") this.#statements.forget(sql);
       if (prepared === undefined || rejectionCodeOf(error) === undefined) failures.ending = error;
       else if (this.#db.isTransaction) failures.rejections.push(error);
       else failures.ending = new TransactionLost(messageOf(error), { cause: error });
@@ -207,15 +213,4 @@ function rejectionOf(error: unknown): Rejection {
 /** A handler that forgets to throw its rejection would otherwise do what it has meant to refuse. */
 function throwUnusedRejection(_: unknown, unused: Rejection | undefined): void {
   if (unused !== undefined) throw unused;
-}
-
-/** Once a table has the highest rowid, SQLite picks new ones at random, or reports a full disk. */
-function refuseLastRowid(db: DatabaseSync): void {
-  for (const { name, isVirtual, hasRowid } of tablesOf(db)) {
-    if (isVirtual || !hasRowid || name === "sqlite_sequence") continue;
-    for (const event of ["INSERT", "UPDATE"]) {
-      db.exec(`CREATE TEMP TRIGGER ${quoted(`${event} ${name}`)} AFTER ${event} ON main.${quoted(name)}
-        WHEN new._rowid_ = 0x7fffffffffffffff BEGIN SELECT RAISE(ABORT, 'a rowid must be below 2^63 - 1'); END`);
-    }
-  }
 }
