@@ -1,9 +1,14 @@
 // Checks the result of a user's state machine before it becomes a response. A bare node hands any value to its proposer,
 // and the same bytes to all retries of a key.
 
+import { create } from "@bufbuild/protobuf";
+import type { HandlerContext } from "@connectrpc/connect";
+import { type WriteResponse, WriteResponseSchema } from "../../gen/service_pb.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { isSharedResult } from "../../raft/runtime/receipts/shared-results.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
+import { responseMemoryOf } from "../../rpc/memory/reservation.js";
 import { shown } from "../../util/shown.js";
 
 const originals = new WeakMap<ProposeResult, ProposeResult>();
@@ -25,9 +30,16 @@ export function withOwnResult(shared: ProposeResult): { result: Buffer; readonly
   return written;
 }
 
-/** Spares the copy of `withOwnResult`, for a caller that only sends the result. */
-export function withoutCopy(written: ProposeResult): ProposeResult {
-  return originals.get(written) ?? written;
+/** Encoding copies the result. So the retries of a key take turns, instead of having their streams evicted. */
+export function toWriteResponse(
+  written: ProposeResult,
+  context: HandlerContext,
+): WriteResponse | Promise<WriteResponse> {
+  const { index, result } = requireBytes(originals.get(written) ?? written);
+  const response = create(WriteResponseSchema, { index, result });
+  if (!isSharedResult(result)) return response;
+  const reserved = responseMemoryOf(context, "write").reserve(result.length, context.signal);
+  return reserved.then(() => response);
 }
 
 /** @throws RaftNodeError `outcomeUnknown` if the result is not bytes */

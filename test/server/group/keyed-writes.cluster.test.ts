@@ -40,7 +40,7 @@ test("every node answers a retry with the first result, by write and by RaftClie
   }
 });
 
-test("forwarded retries with a large result wait for memory, and no call is cancelled for it", async () => {
+test("forwarded and remote retries with a large result wait for memory, and no call is cancelled for it", async () => {
   const members = await addressesFor(2);
   const large = Buffer.alloc(1024 * 1024);
   const warnings: string[] = [];
@@ -49,6 +49,7 @@ test("forwarded retries with a large result wait for memory, and no call is canc
     logger: { ...SILENT, warn: (_: object, message: string) => void warnings.push(message) },
     stateMachine: () => new MemoryStateMachine({ apply: () => large, snapshot: () => "", restore() {} }),
     transportLimits: { maxCallMemoryBytes: 32 * large.length },
+    routes: clientRoutes,
   };
   for (const node of await Promise.all(members.map((at) => startNode(at, options)))) {
     await node.write("a", KEY);
@@ -56,6 +57,13 @@ test("forwarded retries with a large result wait for memory, and no call is canc
       node.write("a", KEY).then(({ result }) => result.length),
     );
     expect(new Set(await Promise.all(retries))).toEqual(new Set([large.length]));
+    if (!node.node.isLeader) continue;
+    const client = createClient(RaftClientService, transportTo(node));
+    const call = { headers: { "idempotency-key": KEY.idempotencyKey }, timeoutMs: KEY.deadlineMs };
+    const calls = retries.map(() =>
+      client.write({ command: Buffer.from("a") }, call).then(({ result }) => result.length),
+    );
+    expect(new Set(await Promise.all(calls))).toEqual(new Set([large.length]));
   }
   expect(warnings.filter((message) => message.includes("too much memory"))).toEqual([]);
 });
