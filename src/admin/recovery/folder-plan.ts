@@ -33,6 +33,7 @@ export interface RecoveryRequest extends JumpRequest {
   readonly members: Addresses | undefined;
   readonly address: string | undefined;
   readonly newClusterId: string | undefined;
+  readonly reuseClusterId: boolean;
 }
 
 /** `memberships` holds only those that change, so a finished recovery leaves nothing to do. */
@@ -57,6 +58,19 @@ export async function planFolder(folder: MembershipRewrite, request: RecoveryReq
     ([group, after]) => !equals(MembershipRecordSchema, folder.logOf(group).membership, after),
   );
   return { ...plan, memberships: new Map(changed) };
+}
+
+/**
+ * Whether the folder may be a copy, such as a snapshot of a volume. Even a majority of those can lack writes. Copies get a new cluster id,
+ * unless the operator declares the former nodes gone. If the cluster has only this node, that can only mean the original of this folder.
+ */
+export function mayBeCopy(
+  { identity }: MembershipRewrite,
+  { clusterId, lost, survivors }: FolderPlan,
+  { reuseClusterId, group }: Pick<RecoveryRequest, "reuseClusterId" | "group">,
+): boolean {
+  const isOnlyNode = group === undefined && lost.length === 0 && survivors.length === 1;
+  return clusterId !== identity.clusterId || (reuseClusterId && isOnlyNode);
 }
 
 /** Returns the addresses that a request gives to the survivors. */
@@ -260,11 +274,11 @@ interface JumpRequest {
  */
 function withJumps(
   folder: MembershipRewrite,
-  plan: RewriteTarget & { readonly lost: readonly NodeId[] },
-  { keepIndex, isOutdated }: JumpRequest,
+  plan: FolderPlan,
+  request: RecoveryRequest,
 ): ReadonlyMap<GroupId, MembershipRecord> {
-  // Folders that get a new cluster id may be copies, such as snapshots of volumes. Even a majority of those can lack writes.
-  const hasNewId = plan.clusterId !== folder.identity.clusterId;
+  const { keepIndex, isOutdated } = request;
+  const isCopy = mayBeCopy(folder, plan, request);
   const memberships = new Map(plan.memberships);
   for (const [group, log] of folder.loaded.groups) {
     if (log instanceof StorageFault) continue;
@@ -272,7 +286,7 @@ function withJumps(
     const { pendingJumps: planned = 0, ...after } = memberships.get(group) ?? before;
     if ((after.confState?.voters.length ?? 0) === 0) continue;
     const missed = before.pendingJumps ?? 0;
-    const isNew = hasNewId || (plan.lost.length > 0 && hasNewMembers(before, after));
+    const isNew = isCopy || (plan.lost.length > 0 && hasNewMembers(before, after));
     // A repeated recovery must keep a jump that has not happened yet.
     const isDue = !keepIndex && (isNew || isOutdated || planned > 0 || missed > 0);
     // The term of an interrupted jump is already that of the clock, and says nothing about the index.

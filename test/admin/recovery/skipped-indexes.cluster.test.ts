@@ -299,6 +299,23 @@ describe.each<[string, Start]>([
   });
 });
 
+test("an old copy of a cluster of one node issues only higher numbers under the same cluster id", async () => {
+  const start = own(() => new TextStateMachine());
+  const { folder, run } = await clusterOf(start, 1);
+  await (await run(1, "first")).close();
+  cpSync(folder(1), folder("copy"), { recursive: true });
+  const original = await run(1, "first");
+  const issued = { token: await original.add("a"), term: await original.term() };
+  await original.close();
+
+  await recoverNode(folder("copy"), { reuseClusterId: true });
+  const repeated = await recoverNode(folder("copy"), { reuseClusterId: true });
+  const copy = await run(1, "first", folder("copy"));
+  expect(await copy.add("b")).toBeGreaterThan(issued.token);
+  expect(await copy.term()).toBeGreaterThan(issued.term);
+  expect(repeated.isComplete).toBe(true);
+});
+
 describe("a clock that is behind", () => {
   const start = own(() => new TextStateMachine());
   const setClock = (wallClockMs: number): void => {
