@@ -6,7 +6,6 @@
 
 import { appendFileSync, existsSync, linkSync, rmSync, statSync, symlinkSync, writeFileSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
-import { hasCode } from "../../../util/thrown.js";
 import { makeFolder } from "../storage-files.js";
 
 const LINK_ENDING = "-writer";
@@ -27,7 +26,7 @@ export function withPrivateLock<Environment>(file: string, open: (path: string) 
   const link = file + LINK_ENDING;
   makeFolder(resolve(dirname(file)));
   appendFileSync(file, "", { mode: MODE });
-  allocateLock(file);
+  allocate(privateLockOf(file));
   // A crash may have left a hard link to a file that was replaced since.
   rmSync(link, { force: true });
   const isLinked = tryToLink(file, link);
@@ -50,18 +49,9 @@ export function companionsOf(file: string): string[] {
 }
 
 /** LMDB maps its lock file without allocating it, which crashes the process on a full disk. The file is kept for the next start. */
-function allocateLock(file: string): void {
-  const lock = privateLockOf(file);
-  if ((statSync(lock, { throwIfNoEntry: false })?.size ?? 0) >= LOCK_BYTES) return;
-  const fill = (): void => writeFileSync(lock, Buffer.alloc(LOCK_BYTES), { mode: MODE });
-  try {
-    fill();
-  } catch (error) {
-    if (!hasCode(error, "ENOSPC", "EDQUOT")) throw error;
-    // The usual lock file has the same size. A program that needs it creates it again.
-    tryToRemove(file + SHARED_LOCK_ENDING);
-    fill();
-  }
+function allocate(lock: string): void {
+  const bytes = statSync(lock, { throwIfNoEntry: false })?.size ?? 0;
+  if (bytes < LOCK_BYTES) writeFileSync(lock, Buffer.alloc(LOCK_BYTES), { mode: MODE });
 }
 
 /**

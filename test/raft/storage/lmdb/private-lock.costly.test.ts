@@ -8,7 +8,6 @@ import { open, type RootDatabase } from "lmdb";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { LmdbRecordStore } from "../../../../src/database/state/lmdb-record-store.js";
 import { withPrivateLock } from "../../../../src/raft/storage/lmdb/private-lock.js";
-import { replace, systemError } from "../../../cli/surroundings.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { contents, entriesOf, MEMBERS, numbered, openLog, writeOf } from "../support.js";
 
@@ -106,17 +105,4 @@ test("a link that a crash has left is not followed to a former file", async () =
   writeFileSync(`${file}-writer-lock`, Buffer.alloc(9_000, 0xff));
   expect([...withPrivateLock(file, openRoot).getKeys()]).toEqual([]);
   expect(existsSync(`${file}-writer`)).toBe(process.platform === "win32");
-});
-
-test("on a full disk, the private lock file takes the space of the one that an earlier version has used", async () => {
-  const file = join(temporaryFolder(), "own.mdb");
-  const earlier = open<string, string>({ path: file, overlappingSync: false });
-  await earlier.put("kept", "");
-  await earlier.close();
-  const write = fs.writeFileSync;
-  replace(fs, "writeFileSync", (path: string, bytes: Buffer | string, options: fs.WriteFileOptions) => {
-    if (bytes.length > 0 && existsSync(`${file}-lock`)) throw systemError("ENOSPC");
-    write(path, bytes, options);
-  });
-  expect([...withPrivateLock(file, openRoot).getKeys()]).toEqual(["kept"]);
 });
