@@ -56,6 +56,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
   "snapshot save": ({ folder }) => [[join(folder, "backup")], /backup/],
   "snapshot status": ({ folder }) => [[join(folder, "backup")], new RegExp(CLUSTER)],
   "snapshot verify": ({ folder }) => [[join(folder, "backup")], /^valid/m],
+  "snapshot extract": ({ folder }) => [[join(folder, "backup"), join(folder, "state")], /state: \d+ bytes/],
   "snapshot restore": ({ folder, members }) => {
     const own = ["--id", "1", "--data", join(folder, "restored"), "--members", members[0] ?? ""];
     return [[join(folder, "backup"), ...own, "--cluster-id", "another", "--rehearsal"], /another/];
