@@ -25,7 +25,8 @@ test.each([
   ];
   const finished = await new TestProcess(process.execPath, [VITEST, "run", ...flags], { cwd }).finished;
   expect(finished.status, finished.stderr).toBe(status);
-  expect(readFileSync(join(cwd, "report.json"), "utf8").includes("lost.test.js")).toBe(status === 1);
+  const { failures } = JSON.parse(readFileSync(join(cwd, "report.json"), "utf8"));
+  expect(failures.join().includes("lost.test.js")).toBe(status === 1);
 });
 
 test("a test that passes only in a retry is printed with its error", async () => {
