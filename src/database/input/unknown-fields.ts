@@ -44,7 +44,7 @@ interface Choice {
 /** A lazy schema can create new parts without end. */
 const MAX_PARTS = 500;
 const MAX_WRAPPERS = 32;
-/** For a choice, the library parses all contents of an object. Nested choices parse them again, so this bounds the cost. */
+/** The library parses all contents of an object to choose its variant. Nested choices parse them again, so this bounds the cost. */
 const MAX_NESTED_CHOICES = 3;
 
 export class UnknownFields {

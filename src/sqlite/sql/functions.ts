@@ -40,7 +40,7 @@ export interface Stamp {
   readonly index: bigint;
 }
 
-/** For SQL whose effects are not stored. */
+/** SQL whose effects are not stored runs with this stamp. */
 export const TRIAL_STAMP: Stamp = { now: 0, seed: new Uint8Array(), index: 0n };
 
 /** A connection that still has SQLite's own functions. */

@@ -40,7 +40,7 @@ export class Thread {
   }
 }
 
-/** For tasks of a bounded size, for which commands wait. */
+/** This thread runs the tasks of a bounded size, for which commands wait. */
 export const quickThread = new Thread();
-/** For tasks that grow with a state. One group's migration must not hold up the checkpoints of the others. */
+/** This thread runs the tasks that grow with a state, so that one group's migration delays no checkpoint of another. */
 export const bulkThread = new Thread();

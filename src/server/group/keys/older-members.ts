@@ -6,7 +6,7 @@ import type { Clock } from "../../../util/clock.js";
 import type { PeerReports } from "../../process/peers/peer-reports.js";
 
 const SURVEY_VALID_MS = 1_000;
-/** For this long after a member has not responded, it is asked in the background, so that it delays no further write. */
+/** A member that has not responded is asked in the background for this long, so that it delays no further write. */
 const SILENCE_MS = 10_000;
 
 export class OlderMembers {

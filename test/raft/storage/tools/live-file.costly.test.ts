@@ -49,7 +49,7 @@ async function inspect(dir: string): Promise<LogInspector> {
 async function damageEntry(dir: string): Promise<void> {
   const file = join(dir, "raft.mdb");
   await using handle = await open(file, "r+");
-  await handle.write("XXX", readFileSync(file).indexOf("250/1 "));
+  await handle.write("bad", readFileSync(file).indexOf("250/1 "));
 }
 
 describe("a node that pins its pages", () => {
