@@ -8,7 +8,7 @@ export type Request = Exclude<Change["request"], { case: undefined }>;
 export type RequestInit = NonNullable<MessageInitShape<typeof ChangeSchema>["request"]>;
 
 /** A release that adds a command gives it the next format. */
-export const FORMATS = { expireBroker: 2, registerBroker: 3, createTopic: 3 };
+export const FORMATS = { registerBroker: 1, createTopic: 1, expireBroker: 1 };
 export const NEWEST_FORMAT = Math.max(...Object.values(FORMATS));
 
 const MAX_COMMAND_BYTES = 1_024;
@@ -45,9 +45,6 @@ export function checkCommand(command: Uint8Array): void {
       checkName("name", request.value.name);
       checkNumber("partitions", request.value.partitions, MAX_PARTITIONS);
       break;
-    case "registerBrokerV1":
-    case "createTopicV1":
-      refuse("only the first release accepts this command: upgrade the node that has sent it");
   }
 }
 

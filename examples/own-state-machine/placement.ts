@@ -22,12 +22,12 @@ export type Rows = Database<Uint8Array, string>;
 const ALL_BROKERS = { start: "broker/", end: "broker0" };
 const ALL_TOPICS = { start: "topic/", end: "topic0" };
 
-export function getNumber(rows: Rows, key: string): number | undefined {
+function getNumber(rows: Rows, key: string): number | undefined {
   const value = rows.get(key);
   return value && Number(Buffer.from(value).toString());
 }
 
-export function putNumber(rows: Rows, key: string, value: number): void {
+function putNumber(rows: Rows, key: string, value: number): void {
   rows.putSync(key, Buffer.from(String(value)));
 }
 
@@ -75,19 +75,13 @@ export function expireBroker(rows: Rows, { id, epoch }: BrokerEpoch): Outcome {
 }
 
 /** Each topic continues where the last one has ended. Otherwise the first broker would get every topic of one partition. */
-export function createTopicInTurn(rows: Rows, request: CreateTopicRequest): Outcome {
-  const placed = getNumber(rows, "placed") ?? 0;
-  const outcome = createTopic(rows, request, placed);
-  if (outcome.result.case === "response") putNumber(rows, "placed", placed + request.partitions);
-  return outcome;
-}
-
-/** @param turn the position of the first partition's broker among the live ones, which wraps around */
-export function createTopic(rows: Rows, { name, partitions }: CreateTopicRequest, turn: number): Outcome {
+export function createTopic(rows: Rows, { name, partitions }: CreateTopicRequest): Outcome {
   if (rows.doesExist(`topic/${name}`)) return refusal(Code.AlreadyExists, `the topic ${name} exists`);
   const ids = liveBrokers(rows).map(({ id }) => id);
   if (ids.length === 0) return refusal(Code.NotFound, "there is no broker yet");
-  ids.push(...ids.splice(0, turn % ids.length));
+  const placed = getNumber(rows, "placed") ?? 0;
+  putNumber(rows, "placed", placed + partitions);
+  ids.push(...ids.splice(0, placed % ids.length));
   const brokers: number[] = [];
   while (brokers.length < partitions) brokers.push(...ids.slice(0, partitions - brokers.length));
   const topic = toBinary(TopicSchema, create(TopicSchema, { name, brokers }));

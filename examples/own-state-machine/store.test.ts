@@ -1,7 +1,6 @@
 // Tests the store on real files: alone, and on three nodes whose clock the test ticks by hand.
 
 import assert from "node:assert/strict";
-import { createHash } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -12,7 +11,7 @@ import { sizeDelimitedDecodeStream } from "@bufbuild/protobuf/wire";
 import { type CallOptions, type Client, Code, createClient } from "@connectrpc/connect";
 import { stateMachineContract, type TestCluster, type TestNode, testCluster } from "raft-node/testing";
 import { encodeCommand, NEWEST_FORMAT } from "./commands.ts";
-import { OutcomeSchema, PlacementService, type Row, RowBatchSchema } from "./gen/placement_pb.ts";
+import { OutcomeSchema, PlacementService, RowBatchSchema } from "./gen/placement_pb.ts";
 import { trackBrokers } from "./heartbeats.ts";
 import { placement } from "./service.ts";
 import { writeRows } from "./snapshot-body.ts";
@@ -106,7 +105,6 @@ test("a new node gets the rows from a snapshot", async (t) => {
   t.after(() => cluster.close());
   const leader = await cluster.leader();
   for (const command of [register(1), register(2), createTopic()]) await leader.propose(command);
-  await leader.formats.require(NEWEST_FORMAT);
   await leader.compact();
 
   const added = await cluster.add();
@@ -114,7 +112,6 @@ test("a new node gets the rows from a snapshot", async (t) => {
   assert.deepEqual(await added.read((store) => store.topic("orders")?.brokers), [1, 2, 1]);
   assert.equal(await added.read((store) => store.broker(1)?.epoch), 1n);
   assert.deepEqual(added.machine.assignments.of(1), ["orders/0", "orders/2"]);
-  assert.equal(added.machine.commandFormats.allowed, NEWEST_FORMAT);
 });
 
 test("a silent broker expires, keeps its partitions, and gets new ones once it has registered again", async (t) => {
@@ -202,7 +199,6 @@ test("bad input is refused on every node, and does not reach the log", async (t)
   const bad = [
     Uint8Array.of(255, 255),
     Uint8Array.of(120, 1),
-    encodeCommand({ case: "registerBrokerV1", value: new Uint8Array() }),
     register(0),
     register(1, "x".repeat(256)),
     createTopic(""),
@@ -250,38 +246,4 @@ test("reads see the old state until a restore is complete, and a failed one leav
 
   await store.restore(5n, Readable.from(emptyBody));
   assert.deepEqual([store.broker(1), store.broker(2)], [undefined, undefined]);
-});
-
-async function rowsOf(store: Store): Promise<Row[]> {
-  const batches = sizeDelimitedDecodeStream(RowBatchSchema, Readable.from(await bodyOf(store)));
-  const all: Row[] = [];
-  for await (const { rows } of batches) all.push(...rows);
-  return all;
-}
-
-test("a log of the first release has the same effect as it had there", async (t) => {
-  const store = new Store(newFolder());
-  t.after(() => store.close());
-  // It registers broker 1 twice with one request id, registers broker 2, and creates the topics x and y of one partition.
-  const log = [
-    "0a080a016110011a0162",
-    "0a080a016110011a0162",
-    "0a080a016210021a0162",
-    "12080a01631201781801",
-    "12080a01641201791801",
-  ];
-  await apply(
-    store,
-    log.map((hex) => Buffer.from(hex, "hex")),
-  );
-  // A node that is rolled back continues with these rows, so they must be exactly those of that release.
-  const hash = createHash("sha256");
-  for (const { key, value } of await rowsOf(store)) hash.update(key).update(value);
-  assert.equal(hash.digest("hex"), "c3b2641ff2241c5ad7bb1833fe52127d6da8c429393d7133918b5e2fdad59ef7");
-  await apply(store, [encodeCommand({ case: "allowFormat", value: NEWEST_FORMAT })]);
-
-  assert.equal(store.broker(1)?.epoch, 1n);
-  assert.deepEqual(store.assignments.of(1), ["x/0", "y/0"]);
-  const keys = (await rowsOf(store)).map(({ key }) => key);
-  assert.deepEqual(keys, ["broker/1", "broker/2", "format", "topic/x", "topic/y"]);
 });
