@@ -66,7 +66,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # This covers the longest time that a node needs to transfer leadership and close its files (docs/database/running.md).
+      # This covers the longest time that a node needs to transfer leadership and close its files (docs/operate/production.md).
       terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true

@@ -71,7 +71,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # This covers preStop, and the longest time that a node needs to transfer leadership and close its files (docs/database/running.md).
+      # This covers preStop, and the longest time that a node needs to transfer leadership and close its files (docs/operate/production.md).
       terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true

@@ -4,6 +4,7 @@
 import { execFileSync, execSync, spawnSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { delimiter, join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
 import { transformSync } from "esbuild";
 import { describe, expect, test } from "vitest";
 import { newNormalEntry } from "../../src/raft/core/messages.js";
@@ -87,15 +88,29 @@ describe("the library's three guides", () => {
     expect(runTests(folder)).toMatch(/# pass [1-9]\d+\n# fail 0\n# cancelled 0\n/);
   });
 
-  test("run three nodes, whose client registers a broker and sees it in the stream", async () => {
+  test("run three nodes, which keep a client's broker through a rolling restart and each repair", async () => {
     // The client would otherwise wait ten seconds for an expiry, which the guide's tests cover.
     const cwd = followGuides((code) => code.replace("=> !alive", "=> alive"));
-    const script = commandsOf("docs/library/services.md", "Call your service")
+    const firstGuide = (title: string): string => commandsOf("docs/library/state-machine.md", title);
+    const script = [
+      firstGuide("Start three nodes"),
+      "for n in 1 2 3; do stop_node $n; done",
+      commandsOf("docs/library/services.md", "Call your service"),
+      // A failed check would only end the loop.
+      firstGuide("Upgrade your program").replace("|| break", ""),
+      firstGuide("Back it up"),
+      firstGuide("Repair it"),
+      "rm placement.backup placement.db",
+      firstGuide("Back it up"),
+    ]
+      .join("\n")
       .replaceAll("npx --no-install ", "")
       .replaceAll("127.0.0.1:710", `127.0.0.1:${await freeDecade()}`);
     const { status, output } = await runScript(script, { cwd, path: binFolder(cwd), timeoutMs: 180_000 });
     expect(status, output).toBe(0);
     expect(output).toContain("broker 1 is alive\n");
+    using db = new DatabaseSync(join(cwd, "placement.db"));
+    expect(db.prepare("SELECT address FROM brokers").all()).toEqual([{ address: "broker-1:9092" }]);
   });
 });
 
