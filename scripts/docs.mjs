@@ -22,7 +22,6 @@ const TABLES = {
   remedies: remediesTable,
   commands,
   "examples/database/expiry.ts": listing,
-  "examples/database/new-shape.ts": listing,
   "examples/database/pages.ts": listing,
   "examples/database/registry.ts": listing,
   "examples/database/several-files/stock.ts": listing,
