@@ -40,7 +40,7 @@ function refusalIn(outcome: Uint8Array): string | undefined {
 }
 
 function startCluster(): Promise<TestCluster<TestNode<Store>>> {
-  return testCluster({ size: 3, seed: 1, machine: ({ dir }) => new Store(dir) });
+  return testCluster({ size: 3, seed: 1, machine: ({ dir }) => Store.open(dir) });
 }
 
 /** Runs the node's task and handlers. */
@@ -82,7 +82,7 @@ const COMMANDS = [
   encodeCommand({ case: "expireBroker", value: { id: 2, epoch: 1n } }),
   createTopic("payments"),
 ];
-for (const { name, run } of stateMachineContract((dir) => new Store(dir), COMMANDS)) test(name, run);
+for (const { name, run } of stateMachineContract((dir) => Store.open(dir), COMMANDS)) test(name, run);
 
 test("a retry on the next leader takes effect once, and returns the first result", async (t) => {
   const cluster = await startCluster();
@@ -177,7 +177,7 @@ test("a refusal is a result, which a retry gets too", async (t) => {
 });
 
 test("small topics are spread over the brokers", async (t) => {
-  const store = new Store(newFolder());
+  const store = await Store.open(newFolder());
   t.after(() => store.close());
   const names = ["a", "b", "c", "d"];
   const topics = names.map((name) => createTopic(name, 1));
@@ -217,19 +217,19 @@ test("bad input is refused on every node, and does not reach the log", async (t)
 
 test("a batch that throws stores neither its rows nor its index", async (t) => {
   const folder = newFolder();
-  const store = new Store(folder);
+  const store = await Store.open(folder);
   await apply(store, [register()]);
   await assert.rejects(apply(store, [register(), Uint8Array.of(255, 255)]));
   await store.close();
 
-  const reopened = new Store(folder);
+  const reopened = await Store.open(folder);
   t.after(() => reopened.close());
   assert.equal(reopened.appliedIndex, 1n);
   assert.equal(reopened.broker(1)?.epoch, 1n);
 });
 
 test("reads see the old state until a restore is complete, and a failed one leaves no rows behind", async (t) => {
-  const [source, store] = [new Store(newFolder()), new Store(newFolder())];
+  const [source, store] = [await Store.open(newFolder()), await Store.open(newFolder())];
   t.after(() => Promise.all([source.close(), store.close()]));
   await apply(store, [register(1)]);
   const emptyBody = await bodyOf(source);

@@ -46,7 +46,7 @@ export class FolderLock {
       let found = false;
       for (const name of await readdir(dir)) {
         const file = join(dir, name);
-        if (!CLAIM_NAME.test(name)) continue;
+        if (!isClaim(name)) continue;
         if (file === lock.#file) found = true;
         else if (await isAlive(file)) throw locked(dir, name);
         else await rm(file, { force: true });
@@ -102,7 +102,7 @@ export class FolderLock {
  */
 export async function findHolder(dir: string): Promise<{ claim: string; pid: number } | undefined> {
   for (const name of await readdir(dir)) {
-    if (CLAIM_NAME.test(name) && (await isAlive(join(dir, name)))) {
+    if (isClaim(name) && (await isAlive(join(dir, name)))) {
       return { claim: name, pid: Number(name.split("-")[1]) };
     }
   }
@@ -115,6 +115,10 @@ export async function connectToHolder(claim: string): Promise<Socket | undefined
   if (isFile && process.platform !== "win32") return undefined;
   const outcome = await connect(isFile ? pipeOf(claim) : claim);
   return typeof outcome === "string" ? undefined : outcome;
+}
+
+export function isClaim(name: string): boolean {
+  return CLAIM_NAME.test(name);
 }
 
 function defaultKind(): LockKind {

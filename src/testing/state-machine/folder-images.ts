@@ -3,6 +3,7 @@
 import fs from "node:fs";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
+import { isClaim } from "../../raft/storage/folder-lock.js";
 
 /** The bytes of a file, the target of a symbolic link, or undefined for a folder. */
 type Contents = Buffer | string | undefined;
@@ -53,6 +54,8 @@ export function fillFolder(dir: string, image: Image, source: string): void {
 /** A recursive `readdirSync` would follow links. */
 function namesIn(dir: string, folder: string): string[] {
   return fs.readdirSync(join(dir, folder), { withFileTypes: true }).flatMap((entry) => {
+    // These end with their process.
+    if (entry.isSocket() || isClaim(entry.name)) return [];
     const name = join(folder, entry.name);
     return entry.isDirectory() ? [name, ...namesIn(dir, name)] : name;
   });

@@ -6,12 +6,15 @@
 
 import { appendFileSync, existsSync, linkSync, rmSync, statSync, symlinkSync, writeFileSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
+import { hasCode } from "../../../util/thrown.js";
 import { makeFolder } from "../storage-files.js";
 
 const LINK_ENDING = "-writer";
 const SHARED_LOCK_ENDING = "-lock";
 /** The part of a lock file that LMDB writes to. */
 const LOCK_BYTES = 8192;
+/** The part that it writes to with up to 61 readers. It is often all that is allocated of `FILE-lock`. */
+const LEAST_LOCK_BYTES = 4096;
 /** The mode with which lmdb creates files. */
 const MODE = 0o664;
 
@@ -19,14 +22,14 @@ const MODE = 0o664;
  * Opens an LMDB file so that other processes cannot undo its commits by opening it too. They share no lock with this one, so the
  * pages may change while they read, and they must use `readOnly`. The file and its folder are created if they do not exist.
  *
- * Only the process that has locked the data folder may call this, because a second caller would share its lock file.
+ * The caller must hold a `FolderLock` that covers the file, because a second caller would share its lock file.
  * @param open must open the path that it receives, as a file: `(path) => open({ path, noSubdir: true })`
  */
 export function withPrivateLock<Environment>(file: string, open: (path: string) => Environment): Environment {
   const link = file + LINK_ENDING;
   makeFolder(resolve(dirname(file)));
   appendFileSync(file, "", { mode: MODE });
-  allocate(privateLockOf(file));
+  allocateLock(file);
   // A crash may have left a hard link to a file that was replaced since.
   rmSync(link, { force: true });
   const isLinked = tryToLink(file, link);
@@ -49,9 +52,18 @@ export function companionsOf(file: string): string[] {
 }
 
 /** LMDB maps its lock file without allocating it, which crashes the process on a full disk. The file is kept for the next start. */
-function allocate(lock: string): void {
+function allocateLock(file: string): void {
+  const lock = privateLockOf(file);
   const bytes = statSync(lock, { throwIfNoEntry: false })?.size ?? 0;
-  if (bytes < LOCK_BYTES) writeFileSync(lock, Buffer.alloc(LOCK_BYTES), { mode: MODE });
+  if (bytes >= LOCK_BYTES) return;
+  try {
+    writeFileSync(lock, Buffer.alloc(LOCK_BYTES), { mode: MODE });
+  } catch (error) {
+    if (!hasCode(error, "ENOSPC", "EDQUOT")) throw error;
+    // Renaming the shared lock file would reuse its space too, but another opener may still have it mapped.
+    tryToRemove(file + SHARED_LOCK_ENDING);
+    writeFileSync(lock, Buffer.alloc(LEAST_LOCK_BYTES), { mode: MODE });
+  }
 }
 
 /**

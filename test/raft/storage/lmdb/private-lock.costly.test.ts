@@ -1,12 +1,14 @@
 // Pins that opening a file with lmdb can undo a commit of another process, and tests that it cannot undo one of a node.
 
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
 import fs, { copyFileSync, existsSync, linkSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { open, type RootDatabase } from "lmdb";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { LmdbRecordStore } from "../../../../src/database/state/lmdb-record-store.js";
+import { openExclusively } from "../../../../src/raft/storage/lmdb/exclusive-open.js";
 import { withPrivateLock } from "../../../../src/raft/storage/lmdb/private-lock.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { contents, entriesOf, MEMBERS, numbered, openLog, writeOf } from "../support.js";
@@ -105,4 +107,69 @@ test("a link that a crash has left is not followed to a former file", async () =
   writeFileSync(`${file}-writer-lock`, Buffer.alloc(9_000, 0xff));
   expect([...withPrivateLock(file, openRoot).getKeys()]).toEqual([]);
   expect(existsSync(`${file}-writer`)).toBe(process.platform === "win32");
+});
+
+describe("on a full disk, the first start after an upgrade", () => {
+  /** Lets the folder's lock files have only the one block that lmdb has written to `FILE-lock`. */
+  function fillDisk(file: string): void {
+    const write = fs.writeFileSync;
+    vi.spyOn(fs, "writeFileSync").mockImplementation((path, data, options) => {
+      const freeBytes = existsSync(`${file}-lock`) ? 0 : 4096;
+      if (Buffer.byteLength(data) > freeBytes) throw Object.assign(new Error("full"), { code: "ENOSPC" });
+      write(path, data, options);
+    });
+    syncBuiltinESMExports();
+    onTestFinished(() => {
+      vi.restoreAllMocks();
+      syncBuiltinESMExports();
+    });
+  }
+
+  test("takes the space of the former lock file", async () => {
+    const file = join(temporaryFolder(), "own.mdb");
+    const former = openRoot(file);
+    await former.put("a", "");
+    await former.close();
+    fillDisk(file);
+    expect([...withPrivateLock(file, openRoot).getKeys()]).toEqual(["a"]);
+  });
+});
+
+describe("openExclusively", () => {
+  const MODULE = new URL("../../../../dist/runtime.js", import.meta.url).href;
+  const HOLDER = `const [{ openExclusively }, { open }] = await Promise.all([import("${MODULE}"), import("lmdb")]);
+    const root = await openExclusively(process.argv[1], (path) => open({ path, noSubdir: true, overlappingSync: false }));
+    await root.put("a", "");
+    console.log("open");
+    process.stdin.resume();`;
+
+  test("refuses a file before lmdb sees it while another process has it open, and opens it once that is killed", async () => {
+    const file = join(temporaryFolder(), "new", "own.mdb");
+    const holder = spawn(process.execPath, ["--input-type=module", "-e", HOLDER, file]);
+    onTestFinished(() => void holder.kill("SIGKILL"));
+    await once(holder.stdout, "data");
+    const opener = vi.fn(openRoot);
+    await expect(openExclusively(file, opener)).rejects.toMatchObject({ code: "locked" });
+    expect(opener).not.toHaveBeenCalled();
+
+    holder.kill("SIGKILL");
+    await once(holder, "exit");
+    expect([...(await openExclusively(file, openRoot)).getKeys()]).toEqual(["a"]);
+  });
+
+  test("opens a file again after it was closed, or after opening it has failed", async () => {
+    const file = join(temporaryFolder(), "own.mdb");
+    await expect(openExclusively(file, refuse)).rejects.toThrow("EPERM");
+    const first = await openExclusively(file, openRoot);
+    await first.put("a", "");
+    await expect(openExclusively(file, openRoot)).rejects.toMatchObject({ code: "locked" });
+    await first.close();
+    expect([...(await openExclusively(file, openRoot)).getKeys()]).toEqual(["a"]);
+  });
+
+  test("opens several files of one folder", async () => {
+    const dir = temporaryFolder();
+    const opened = ["a.mdb", "b.mdb"].map((name) => openExclusively(join(dir, name), openRoot));
+    await expect(Promise.all(opened)).resolves.toHaveLength(2);
+  });
 });
