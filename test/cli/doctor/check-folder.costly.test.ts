@@ -363,12 +363,12 @@ test("advice that contains a semicolon is kept whole", async () => {
 
 test("advises the newer version for a log in a newer format, and no repair", async () => {
   const data = await restoredNode();
-  const format = sealRecord(RECORD_KEYS.format, encodeIndex(5n));
+  const format = sealRecord(RECORD_KEYS.format, encodeIndex(7n));
   await putRaw(join(data, "log", "raft.mdb"), undefined, Buffer.from(RECORD_KEYS.format), format);
   const findings = await checkFolder(data, quiet);
   expect(findings.filter(({ severity, check }) => severity !== "ok" && check !== "disk")).toMatchObject([
     {
-      says: expect.stringContaining("the log has format version 5"),
+      says: expect.stringContaining("the log has format version 7"),
       advice: expect.stringMatching(/^use the program version that wrote it/),
     },
   ]);

@@ -17,6 +17,7 @@ import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/raft/storage/tools/verify-log.js";
 import { type DurableLogUnderTest, durableLogContract } from "../../../src/testing/durable-log-contract.js";
 import { kept } from "../../support/garbage.js";
+import { STAMP, TAG, withContext } from "../../support/stamped-key.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { generator, RandomWriter } from "./random-writer.js";
 import { damaged, recordsIn } from "./stored-records.js";
@@ -495,6 +496,27 @@ describe("a file with one group", () => {
     expect(await verifyLog(inspector)).toMatchObject({ problems: [], entries: 29, leftovers: 0 });
     await inspector.close();
   });
+
+  test.each([
+    [0n, 3n, 5n],
+    [1n, 4n, 6n],
+  ])(
+    "gets a newer format for good once group %i has an entry with a key and a time",
+    async (id, before, after) => {
+      const dir = temporaryFolder();
+      const formatAfter = async (change: (log: GroupLog, logs: GroupLogs) => Promise<unknown>) => {
+        const logs = await openGroups(dir);
+        await change(await openGroup(logs, id), logs);
+        await logs.close();
+        return formatOf(dir);
+      };
+      const append = (index: number, ...parts: Uint8Array[]) =>
+        formatAfter((log) => log.append(writeOf(withContext(entriesOf(index, index, 1), ...parts))));
+      expect([await append(2, TAG), await append(3, STAMP)]).toEqual([before, before]);
+      expect([await append(4, TAG, STAMP), await append(5)]).toEqual([after, after]);
+      expect(await formatAfter(async (_, logs) => expect(await logs.compactFile()).toBe(true))).toBe(after);
+    },
+  );
 
   test("opens intact if written by the first version, and accepts more groups", async () => {
     const dir = temporaryFolder();

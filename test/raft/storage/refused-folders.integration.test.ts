@@ -89,7 +89,7 @@ const CASES: readonly Case[] = [
   },
   {
     what: "a newer format",
-    records: [[RECORD_KEYS.format, encodeIndex(5n)]],
+    records: [[RECORD_KEYS.format, encodeIndex(7n)]],
     code: "version",
     key: RECORD_KEYS.format,
     messagePart: "use the program version that wrote it",

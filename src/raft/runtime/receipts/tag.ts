@@ -3,14 +3,13 @@
 
 import { hash } from "node:crypto";
 import { InvariantViolation } from "../../core/errors.js";
-import { STAMP_BYTES } from "../time/stamp.js";
+import { STAMPED_TAG_BYTES, TAG_MAGIC } from "../../shared/stamped-key.js";
 
 /** The number of a retention is also that of its table of receipts. */
 export const LONG_RETENTION = 1;
 export const SHORT_RETENTION = 2;
 
-const MAGIC = Buffer.from("rnk");
-const RETENTION_AT = MAGIC.length;
+const RETENTION_AT = TAG_MAGIC.length;
 const HASH_BYTES = 12;
 const KEY_AT = RETENTION_AT + 1;
 const FINGERPRINT_AT = KEY_AT + HASH_BYTES;
@@ -24,7 +23,7 @@ export function digestOf(data: Uint8Array | string): string {
 /** @param request the `digestOf` what a retry must repeat */
 export function tagOf(key: string, request: string, isOfOneCall: boolean): Uint8Array {
   const tag = Buffer.allocUnsafe(TAG_BYTES);
-  tag.set(MAGIC);
+  tag.set(TAG_MAGIC);
   tag[RETENTION_AT] = isOfOneCall ? SHORT_RETENTION : LONG_RETENTION;
   const keyDigest = digestOf(key);
   for (let at = 0; at < HASH_BYTES; at += 1) {
@@ -37,13 +36,13 @@ export function tagOf(key: string, request: string, isOfOneCall: boolean): Uint8
 /** Another implementation of Raft may put anything into a context. */
 export function isTag(context: Uint8Array): boolean {
   if (context.length !== TAG_BYTES) return false;
-  const hasMagic = context[0] === MAGIC[0] && context[1] === MAGIC[1] && context[2] === MAGIC[2];
+  const hasMagic = context[0] === TAG_MAGIC[0] && context[1] === TAG_MAGIC[1] && context[2] === TAG_MAGIC[2];
   return hasMagic && (retentionOf(context) === LONG_RETENTION || retentionOf(context) === SHORT_RETENTION);
 }
 
 /** Returns the context of an entry without the stamp that may follow a tag. */
 export function withoutStamp(context: Uint8Array): Uint8Array {
-  return context.length === TAG_BYTES + STAMP_BYTES ? context.subarray(0, TAG_BYTES) : context;
+  return context.length === STAMPED_TAG_BYTES ? context.subarray(0, TAG_BYTES) : context;
 }
 
 export function retentionOf(tag: Uint8Array): number {

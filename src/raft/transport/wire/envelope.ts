@@ -11,11 +11,14 @@ import { messageOf } from "../../../util/thrown.js";
 import { findDefect, isForwardable, type MessageDefect } from "../../core/input/message-rules.js";
 import { ARENA_CHUNK_BYTES, copyBytes, EntryArena, NO_BYTES } from "../../core/messages.js";
 import type { GroupId, NodeId } from "../../core/types.js";
+import { hasStampedKey } from "../../shared/stamped-key.js";
 
 /** V8 keeps arrays up to this size on its heap, which is cheaper than a view of a chunk. Heartbeats are this small. */
 const TINY_BYTES = 64;
 /** A larger entry is copied alone. It would leave much of a chunk to the start of an entry that does not fit, and is copied again. */
 const MAX_SHARING_BYTES = ARENA_CHUNK_BYTES / 4;
+/** The type of a MsgAppend that has a stamped key, on the wire only. Version 0.15.0 refuses it, and so never stores such an entry. */
+const APPEND_WITH_STAMPED_KEY: number = 100;
 
 /**
  * The reason why a received message is rejected.
@@ -115,7 +118,7 @@ export function encodeEnvelope(parts: readonly EnvelopePart[], memory: Buffer): 
       const message = messages[at];
       if (message === undefined) continue;
       const messageEnd = writer.position;
-      writeMessage(MessageSchema, message, writer);
+      writeMessage(MessageSchema, withWireType(message), writer);
       writer.close(field, messageEnd);
     }
     if (group.id === 0n) continue;
@@ -124,6 +127,11 @@ export function encodeEnvelope(parts: readonly EnvelopePart[], memory: Buffer): 
     writer.close(2, end);
   }
   return writer.written();
+}
+
+function withWireType(message: Message): Message {
+  const isMarked = message.msgType === MessageType.MsgAppend && message.entries.some(hasStampedKey);
+  return isMarked ? { ...message, msgType: APPEND_WITH_STAMPED_KEY } : message;
 }
 
 /**
@@ -147,6 +155,7 @@ export function decodeMessage(bytes: Uint8Array, expect: MessageExpectation): Me
       `${bytes.length} bytes are not a valid eraftpb.Message: ${messageOf(error)}`,
     );
   }
+  if (message.msgType === APPEND_WITH_STAMPED_KEY) message.msgType = MessageType.MsgAppend;
   const { msgType, from } = message;
   if (expect.sender !== undefined && from !== expect.sender && from !== 0n && !isForwardable(msgType)) {
     throw new EnvelopeError(

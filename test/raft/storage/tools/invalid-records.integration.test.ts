@@ -331,7 +331,7 @@ describe("a node", () => {
 
 describe("the inspector", () => {
   test.each([0n, 7n])("refuses a newer format as a node does, not as damage: group %i", async (group) => {
-    const file = await fileWith(sealed(RECORD_KEYS.format, encodeIndex(5n)), entry(6n, JUNK));
+    const file = await fileWith(sealed(RECORD_KEYS.format, encodeIndex(7n)), entry(6n, JUNK));
     expect(await refusalsOf(file)).toEqual(["all: version at /raft/format"]);
     await expect(inspect(file, group)).rejects.toMatchObject({ code: "version", key: RECORD_KEYS.format });
   });

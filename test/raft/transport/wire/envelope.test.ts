@@ -26,7 +26,8 @@ import {
 } from "../../../../src/raft/transport/wire/envelope.js";
 import { messageBytesBound } from "../../../../src/raft/transport/wire/message-size.js";
 import { propertyRuns } from "../../../support/property.js";
-import { heartbeat } from "../support/doubles.js";
+import { STAMP, TAG, withContext } from "../../../support/stamped-key.js";
+import { append, heartbeat } from "../support/doubles.js";
 
 const uint64 = fc.oneof(
   fc.constantFrom(0n, 1n, 127n, 128n, 2n ** 32n - 1n, 2n ** 32n, 2n ** 53n - 1n, 2n ** 53n, 2n ** 64n - 1n),
@@ -101,6 +102,22 @@ describe("encoding", () => {
         }
       }),
       propertyRuns(200),
+    );
+  });
+
+  it.each([
+    ["a key", [TAG], true],
+    ["a time", [STAMP], true],
+    ["a key and a time", [TAG, STAMP], false],
+  ])("keeps an entry from version 0.15.0 only if that would miss its key: %s", (_what, parts, isKnown) => {
+    const plain = append(1n, 2n, 7n);
+    const message = { ...plain, entries: withContext(plain.entries, ...parts) };
+    const part = { group: { id: 0n }, messages: [message], bytes: messageBytesBound(message) };
+    const body = encodeEnvelope([part], Buffer.alloc(envelopeBytesBound([part])));
+    const [bytes = new Uint8Array()] = fromBinary(SendRaftMessageRequestSchema, body).message;
+    expect(fromBinary(MessageSchema, bytes).msgType in MessageType).toBe(isKnown);
+    expect(toBinary(MessageSchema, decodeMessage(bytes, { self: 2n }))).toEqual(
+      toBinary(MessageSchema, message),
     );
   });
 
