@@ -10,6 +10,7 @@ import {
   migrateFile,
   requireSameMigrations,
   tryOut,
+  undoUnfinishedMigration,
 } from "./sql/migrations.js";
 import { type AllowedVerbs, type Prepared, StatementCache } from "./sql/statements.js";
 import { OWN_TABLES, SHRINKABLE } from "./sql/tables.js";
@@ -63,6 +64,7 @@ export class OpenState {
       `${SHRINKABLE}; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; BEGIN; ${OWN_TABLES}; COMMIT`,
     );
     requireSameMigrations(db, options.migrations);
+    undoUnfinishedMigration(db);
     return new OpenState(file, options);
   }
 

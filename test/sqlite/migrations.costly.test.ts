@@ -12,6 +12,7 @@ import {
   entriesOf,
   expectEqualStates,
   open,
+  RICH,
   read,
   rejectionCode,
   run,
@@ -28,6 +29,24 @@ test("a new cluster can be read before its first write, and runs its first migra
   await run(await cluster.leader(), "DELETE FROM topics");
   cluster.crash(2);
   expect(await read(await cluster.restart(2), "SELECT * FROM topics")).toEqual([]);
+});
+
+test("a node that has failed at the first command equals one that has never seen it, once that is skipped", async () => {
+  const migrations = [
+    `${RICH}; CREATE VIEW names AS SELECT name FROM t; INSERT INTO t (name) VALUES ('default')`,
+  ];
+  const dir = temporaryFolder();
+  const failed = open(migrations, dir);
+  await failed.apply([], 1n);
+  await expect(applyOn(failed, command("SELECT * FROM missing"))).rejects.toThrow("no such table");
+  await failed.close();
+
+  const [restarted, other] = [open(migrations, dir), open(migrations)];
+  expect(restarted.appliedIndex).toBe(1n);
+  for (const machine of [restarted, other]) await machine.apply([], 2n);
+  const entries = entriesOf(restarted, [command("INSERT INTO t (name) VALUES ('next')")]);
+  for (const machine of [restarted, other]) await applyEntries(machine, entries);
+  expect(await contentsOf(restarted)).toEqual(await contentsOf(other));
 });
 
 test("a node that joins later has the unique index of a migration", async () => {

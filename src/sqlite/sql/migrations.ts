@@ -6,7 +6,15 @@ import { openForWriting } from "./connect.js";
 import { codesOf, hasResultCode, isDamage, isLocalFailure } from "./errors.js";
 import { replaceFunctions, type Stamp, TRIAL_STAMP } from "./functions.js";
 import { lastRowidFinder, ROWID_RULE } from "./last-rowid.js";
-import { IS_LOCAL_TABLE, IS_OWN_TABLE, numberOf, OWN_TABLES, STORE_POSITION } from "./tables.js";
+import {
+  IS_LOCAL_TABLE,
+  IS_OWN_TABLE,
+  numberOf,
+  OWN_TABLES,
+  quoted,
+  STORE_POSITION,
+  tablesOf,
+} from "./tables.js";
 
 const FORBIDDEN_ACTIONS = [constants.SQLITE_TRANSACTION, constants.SQLITE_SAVEPOINT, constants.SQLITE_ATTACH];
 /** Tools that generate migrations write the first two. SQLite itself runs the others. */
@@ -48,6 +56,21 @@ export function migrateFile(
   if (index !== undefined) db.prepare(STORE_POSITION).run(index, format);
   db.exec("COMMIT");
   return undefined;
+}
+
+/**
+ * Undoes a first migration whose command was not completed. That command may be skipped, and the other nodes then run the migration
+ * with the time and the random values of the next one.
+ */
+export function undoUnfinishedMigration(db: DatabaseSync): void {
+  if (numberOf(db, "SELECT count(*) FROM raft_state, raft_migrations WHERE raft_state.format = 0") === 0)
+    return;
+  db.exec("PRAGMA foreign_keys = OFF; BEGIN IMMEDIATE; DELETE FROM raft_migrations");
+  for (const { name } of db.prepare("SELECT name FROM sqlite_schema WHERE type = 'view'").all())
+    db.exec(`DROP VIEW ${quoted(String(name))}`);
+  // SQLite does not let this table be dropped, but deletes the row of each table that is.
+  for (const { name } of tablesOf(db)) if (name !== "sqlite_sequence") db.exec(`DROP TABLE ${quoted(name)}`);
+  db.exec("COMMIT");
 }
 
 /** Runs the migrations on an empty database in memory, and returns its bytes. @throws if one fails */
