@@ -11,6 +11,7 @@ import {
   clientRoutes,
   type EmbedOptions,
   MemoryStateMachine,
+  reject,
   restoreBackup,
   type StateMachine,
   saveBackup,
@@ -74,6 +75,21 @@ async function startFromBackup(file: string, migrations: readonly string[]) {
 function stateInMemory(snapshot: string): () => StateMachine {
   return () => new MemoryStateMachine({ apply() {}, snapshot: () => snapshot, restore() {} });
 }
+
+test("a rejection that is too large to be forwarded does not count as applied", async () => {
+  const members = await addressesFor(2);
+  const state = { ...program([TOPICS]), apply: () => reject("busy", "x".repeat(20 * 2 ** 20)) };
+  const more = { stateMachine: (dir: string) => new SqliteStateMachine(dir, state) };
+  const nodes = await Promise.all(members.map((at) => startOne(at, members, [TOPICS], more)));
+  const leader = await leaderOf(nodes);
+  const follower = nodes.find((node) => node !== leader) ?? expect.fail();
+  for (const idempotencyKey of [undefined, "key"]) {
+    await expect(follower.write(command([]), { idempotencyKey })).rejects.toMatchObject({
+      outcome: "unknown",
+      message: expect.stringContaining("may have rejected"),
+    });
+  }
+});
 
 test("a Connect client gets the status of a rejection from any node, with and without a key", async () => {
   const { members, leader } = await startAll(2, [`${TOPICS}; ${UNIQUE}`], { routes: clientRoutes });
