@@ -49,6 +49,10 @@ test.each([
   ["write", { idempotentKey: "a" }, "idempotencyKey"],
   ["write", { deadline_ms: 1 }, "deadlineMs"],
   ["write", { singal: AbortSignal.abort() }, "signal"],
+  ["write", { timeoutMs: 1 }, "deadlineMs"],
+  ["write", { key: "a", deadlineMs: 1_000 }, "idempotencyKey"],
+  ["write", { requestId: "a" }, "idempotencyKey"],
+  ["read", { timeoutMs: 1 }, "deadlineMs"],
   ["read", { afterIndex: 1n }, "after"],
   ["read", { consistancy: "serializable" }, "consistency"],
 ])("%s refuses the options %o, and names %s", async (method, options, meant) => {
@@ -67,7 +71,7 @@ test("write and read take the whole context of a task or a program as their opti
   const task = await cluster.run(new Promise<object>((resolve) => node.whileLeader(resolve)));
   const names = [
     ...["deadline", "deadlineAt", "retryAfterMs", "afterCommit", "alter", "actor", "signalName", "signals"],
-    ...["signer", "aligns", "deviceFingerprint", "sequential", "potential"],
+    ...["signer", "aligns", "deviceFingerprint", "sequential", "potential", "timeoutMs", "key", "requestId"],
   ];
   const own = { ...Object.fromEntries(names.map((name) => [name, 1])), afterIndex: undefined };
   for (const context of [task, own]) await node.write("a", context);
