@@ -106,6 +106,8 @@ class MovingLetters implements MemoryState {
     private readonly host: Pick<RaftHost<StateMachine>, "splitGroup">,
   ) {}
 
+  readonly usesTime = true;
+
   apply(command: Buffer, entry: ApplyContext): undefined {
     if (`${command}` === "split") {
       const { child } = this.host.splitGroup({
