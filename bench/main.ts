@@ -1,5 +1,6 @@
 // `npm run bench [-- NAME] [--json] [--OPTION N]` runs one benchmark, or all of them in sequence.
 
+import { calls } from "./calls.js";
 import { comparison } from "./comparison.js";
 import { core } from "./core.js";
 import { etcd } from "./etcd.js";
@@ -56,6 +57,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   core,
   storage,
   node,
+  calls,
   libraries,
   service,
   tables,

@@ -9,6 +9,8 @@ export interface LoadSettings {
   readonly reads?: boolean;
   /** Writes with `replica.write`, with a new idempotency key each time or without any. Only the map of `libraries` can. */
   readonly keys?: "new" | "none";
+  /** Calls this method of the replica, which also works on a follower. Only the workload `served` can. */
+  readonly method?: "write" | "read";
 }
 
 export interface Latencies {
@@ -50,6 +52,10 @@ export type Calls = {
   /** Keeps `inFlight` calls on the leader in flight until `endLoad`. */
   startLoad: { args: LoadSettings; response: true };
   endLoad: { args: object; response: Latencies };
+  /** Starts readers that wait for each change. Only the workload `served` can. */
+  startReaders: { args: { readonly count: number }; response: true };
+  /** Responds with the sum of the changes that the readers have seen. */
+  endReaders: { args: object; response: number };
   counts: { args: object; response: Counts };
   position: { args: object; response: Position };
   /** The highest memory use since the last call. */
@@ -64,8 +70,9 @@ export type Calls = {
  * - `propose`, `raw`: `node.propose` and `replica.write` on a state machine that does nothing.
  * - `json`: `replica.write` on a map with hand-written JSON commands.
  * - `typed`, `durable`: typed commands on a map in memory, and on a table on disk.
+ * - `served`: `node.propose` on a state machine that does nothing, beside Connect services that write to it.
  */
-export type WorkloadName = "propose" | "raw" | "json" | "typed" | "durable";
+export type WorkloadName = "propose" | "raw" | "json" | "typed" | "durable" | "served";
 
 export interface NodeSettings extends ProcessSettings {
   readonly workload: WorkloadName;

@@ -2,8 +2,8 @@
 
 import { readFileSync } from "node:fs";
 import { type Handlers, ownSettings, serveCalls } from "../bench-process.js";
-import type { Calls, Memory, NodeSettings } from "./calls.js";
-import { Load } from "./load.js";
+import type { Calls, LoadSettings, Memory, NodeSettings } from "./calls.js";
+import { Load, type Writer } from "./load.js";
 import type { NodeOptions, Workload } from "./workloads.js";
 
 const MEMORY_SAMPLE_MS = 50;
@@ -31,19 +31,41 @@ export async function serveBenchNode(
   serveCalls<Calls>(handlersOf(embedded, memory));
 }
 
-function handlersOf({ node, metrics, writer, writersByKeys }: Workload, memory: PeakMemory): Handlers<Calls> {
+function writerFor(workload: Workload, { reads, keys, method }: LoadSettings): Writer | undefined {
+  if (reads) return { propose: () => workload.node.readIndex() };
+  if (method !== undefined) return workload.writersByMethod?.[method];
+  return keys === undefined ? workload.writer : workload.writersByKeys?.[keys];
+}
+
+function handlersOf(workload: Workload, memory: PeakMemory): Handlers<Calls> {
+  const { node, metrics, follow } = workload;
+  const readers = new Map<AbortController, Promise<number>>();
   let load: Load | undefined;
   let waiting = false;
   return {
-    startLoad: async ({ inFlight, bytes, reads, keys }) => {
-      const chosen = keys === undefined ? writer : writersByKeys?.[keys];
-      if (chosen === undefined) throw new Error("this workload takes no idempotency keys");
-      load = new Load([reads ? { propose: () => node.readIndex() } : chosen], inFlight, bytes);
+    startLoad: async (settings) => {
+      const writer = writerFor(workload, settings);
+      if (writer === undefined) throw new Error("this workload cannot run that load");
+      load = new Load([writer], settings.inFlight, settings.bytes);
       return true;
     },
     endLoad: async () => {
       if (load === undefined) throw new Error("no load was started");
       return await load.end();
+    },
+    startReaders: async ({ count }) => {
+      if (follow === undefined) throw new Error("this workload has no readers");
+      while (readers.size < count) {
+        const controller = new AbortController();
+        readers.set(controller, follow(controller.signal));
+      }
+      return true;
+    },
+    endReaders: async () => {
+      for (const controller of readers.keys()) controller.abort();
+      const changes = await Promise.all(readers.values());
+      readers.clear();
+      return changes.reduce((sum, seen) => sum + seen, 0);
     },
     counts: async () => {
       const { user, system } = process.cpuUsage();

@@ -7,6 +7,7 @@ import type { StateMachine } from "../../src/raft/runtime/ports/state-machine.js
 import type { EmbedContext } from "../../src/server/embedded-node.js";
 import type { EmbedOptions } from "../../src/start/embed-options.js";
 import { embedRaftNode } from "../../src/start/embed-raft-node.js";
+import { startServedNode } from "../calls/service.js";
 import type { LoadSettings, NodeSettings } from "./calls.js";
 import { serveBenchNode } from "./child.js";
 import type { Writer } from "./load.js";
@@ -15,6 +16,9 @@ import { BenchMachine } from "./machine.js";
 export interface Workload extends Pick<EmbedContext<StateMachine>, "node" | "metrics"> {
   readonly writer: Writer;
   readonly writersByKeys?: Readonly<Record<NonNullable<LoadSettings["keys"]>, Writer>>;
+  readonly writersByMethod?: Readonly<Record<NonNullable<LoadSettings["method"]>, Writer>>;
+  /** Runs one reader until the signal fires, and resolves with the number of changes that it has seen. */
+  readonly follow?: (signal: AbortSignal) => Promise<number>;
 }
 
 export type NodeOptions = Pick<
@@ -73,6 +77,8 @@ async function startWorkload(options: NodeOptions, settings: NodeSettings): Prom
       const replica = await embedRaftNode({ ...options, stateMachine });
       return { ...replica, writer: settings.workload === "raw" ? { propose: replica.write } : replica.node };
     }
+    case "served":
+      return startServedNode(options);
     case "json": {
       const replica = await embedRaftNode({
         ...options,
