@@ -12,6 +12,9 @@ const { node } = embedded;
 while (node.membership.voters.length < 2 || node.metrics.receipts < minReceipts) await setTimeout(50);
 await node.takeSnapshot({ deadlineMs: 600_000 });
 const { result } = await embedded.write("command", { idempotencyKey: key, deadlineMs: 60_000 });
+// Just after a join, the chunks of the snapshot still count. About 18 MB of the buffers that remain do not depend on the keys.
+globalThis.gc();
+await setTimeout(200);
 globalThis.gc();
 const { heapUsed, arrayBuffers } = process.memoryUsage();
 console.log(`retried: ${result}; heap ${heapUsed}, buffers ${arrayBuffers}`);
