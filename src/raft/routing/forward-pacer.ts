@@ -13,6 +13,8 @@ export class ForwardPacer {
   readonly #lane: Lane;
   readonly #margin: DeadlineMargin;
   #waiting = 0;
+  /** Each passes on a response that has arrived in this turn. */
+  readonly #arrived: (() => void)[] = [];
 
   constructor(private readonly clock: Clock) {
     this.#lane = Lane.of(clock, "forwards");
@@ -21,8 +23,20 @@ export class ForwardPacer {
 
   /** Calls `send` when it is the request's turn. It may throw synchronously. */
   run<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T> {
-    return this.#lane.enter() ? send() : this.#runLater(request, send);
+    const response = this.#lane.enter() ? send() : this.#runLater(request, send);
+    return response.then((value) => this.#atEndOfTurn(value));
   }
+
+  /** Node.js reports each stream's response in a callback of its own. Passed on at once, each would cost a write to the client. */
+  #atEndOfTurn<T>(value: T): Promise<T> {
+    // The first of these callbacks passes all responses on. Each has one, because the fake timers of a test may drop some.
+    this.clock.soon(this.#passOn);
+    return new Promise((resolve) => this.#arrived.push(() => resolve(value)));
+  }
+
+  readonly #passOn = (): void => {
+    for (const resolve of this.#arrived.splice(0)) resolve();
+  };
 
   async #runLater<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T> {
     const margin = this.#margin;

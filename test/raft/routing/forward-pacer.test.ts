@@ -52,3 +52,17 @@ test("once a call has ended too late, those that have no time left are refused u
   expect(outcomes.slice(0, 500)).not.toContain("inboxFull");
   expect(outcomes.slice(510)).not.toContain("sent");
 });
+
+test("responses that arrive in separate callbacks of one turn are passed on in a single one", async () => {
+  const pacer = new ForwardPacer({ ...systemClock, nowMs: () => 0 });
+  const events: string[] = [];
+  const calls = [1, 2, 3].map(async (call) => {
+    const request = new LocalRequest(systemClock, DEFAULT_CALL_BUDGET, {});
+    await pacer.run(request, () => new Promise((resolve) => setImmediate(resolve)));
+    events.push(`response ${call}`);
+    // A connection writes in the next tick.
+    process.nextTick(() => events.push("write"));
+  });
+  await Promise.all(calls);
+  expect(events.slice(0, 3)).toEqual(["response 1", "response 2", "response 3"]);
+});
