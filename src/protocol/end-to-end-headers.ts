@@ -4,11 +4,7 @@
 const HOP_BY_HOP =
   /^(?:(?:connect|grpc|proxy|raft)-.*|content-(?:type|length|encoding)|accept(?:-encoding)?|connection|date|expect|host|http2-settings|keep-alive|te|trailer|transfer-encoding|upgrade|x-grpc-web)$/;
 
-/** Returns a copy of the headers without those that only apply to one hop. */
-export function endToEndHeaders(headers: Headers): Headers {
-  const copy = new Headers();
-  for (const [name, value] of headers) {
-    if (!HOP_BY_HOP.test(name)) copy.append(name, value);
-  }
-  return copy;
+/** Returns the headers without those that only apply to one hop. */
+export function endToEndHeaders(headers: Headers): [name: string, value: string][] {
+  return [...headers].filter(([name]) => !HOP_BY_HOP.test(name));
 }

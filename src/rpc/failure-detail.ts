@@ -10,6 +10,16 @@ const TEXTS: readonly (readonly [RegExp, FailureDetail_Kind])[] = [
   [/is larger than configured/, FailureDetail_Kind.REQUEST_TOO_LARGE],
 ];
 
+/** Uses the wording of connect-es. @param bytes the size of the message, if it is known */
+export function describeExcess(
+  limit: "readMaxBytes" | "writeMaxBytes",
+  maxBytes: number,
+  bytes?: number,
+): string {
+  const size = bytes === undefined ? "message size" : `message size ${bytes}`;
+  return `${size} is larger than configured ${limit} ${maxBytes}`;
+}
+
 export function errorOfKind(kind: FailureDetail_Kind, message: string): ConnectError {
   const code = kind === FailureDetail_Kind.NOT_EXPOSED ? Code.Unimplemented : Code.ResourceExhausted;
   return new ConnectError(message, code, undefined, [{ desc: FailureDetailSchema, value: { kind } }]);

@@ -1,11 +1,25 @@
 // A call on a stream of its own ends cleanly, and takes no other call with it.
 
 import { once, setMaxListeners } from "node:events";
-import { constants, createServer, type ServerHttp2Stream } from "node:http2";
+import {
+  constants,
+  createServer,
+  type IncomingHttpHeaders,
+  type OutgoingHttpHeaders,
+  type ServerHttp2Stream,
+} from "node:http2";
 import type { AddressInfo } from "node:net";
-import { Code, createClient, createContextValues } from "@connectrpc/connect";
+import {
+  Code,
+  type ConnectError,
+  createClient,
+  createContextValues,
+  type Transport,
+} from "@connectrpc/connect";
+import { createConnectTransport, Http2SessionManager } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { KvService } from "../../../src/gen/raftnode/kv_pb.js";
+import { DEFAULT_TRANSPORT_LIMITS, maxRequestBytes } from "../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { NEEDS_RESPONSE_HEADERS } from "../../../src/rpc/dialing/peer-dialer.js";
 import { Topics } from "../../server/services/own-service.js";
@@ -87,6 +101,74 @@ test.each([60_000.5, 30 * 86_400_000, Number.POSITIVE_INFINITY])(
 );
 
 const PROTO = { "content-type": "application/proto" };
+const SIZE_LIMITS = { maxMessageBytes: MIB, maxEnvelopeBytes: MIB };
+const MAX_BYTES = maxRequestBytes({ ...DEFAULT_TRANSPORT_LIMITS, ...SIZE_LIMITS });
+const JSON_TYPE = { "content-type": "application/json" };
+
+/** Starts a server that calls `respond` for each complete request, and returns its port. */
+async function serveStreams(
+  respond: (stream: ServerHttp2Stream, request: IncomingHttpHeaders) => void,
+): Promise<number> {
+  const server = createServer().on("stream", (stream: ServerHttp2Stream, request: IncomingHttpHeaders) => {
+    stream.on("error", () => {});
+    stream.resume().on("end", () => setImmediate(respond, stream, request));
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => void server.close());
+  return (server.address() as AddressInfo).port;
+}
+
+test.each<{ what: string; head?: OutgoingHttpHeaders; body?: string; value?: string; timeoutMs?: number }>([
+  {
+    what: "a message, headers and trailers",
+    head: { ...PROTO, own: "1", "trailer-own": "2", "set-cookie": ["a=1", "b=2"] },
+    body: "\n\x02ok",
+  },
+  { what: "an empty message", head: PROTO },
+  { what: "a message in several frames", head: PROTO, body: `\n\xa0\x9c\x01${"x".repeat(20_000)}` },
+  { what: "a malformed message", head: PROTO, body: "\n\x09ok" },
+  {
+    what: "an error with metadata",
+    head: { ...JSON_TYPE, ":status": 404, own: "1", "trailer-own": "2" },
+    body: '{"code":"not_found","message":"none"}',
+  },
+  { what: "a malformed error", head: { ...JSON_TYPE, ":status": 503 }, body: "{" },
+  { what: "a proxy's page", head: { "content-type": "text/html", ":status": 502 }, body: "<p>" },
+  { what: "another content type", head: JSON_TYPE, body: "{}" },
+  { what: "a compressed message", head: { ...PROTO, "content-encoding": "zstd" }, body: "\n\x02ok" },
+  { what: "a response above the limit", head: PROTO, body: "x".repeat(MAX_BYTES + 1) },
+  {
+    what: "an announced response above the limit",
+    head: { ...PROTO, "content-length": MAX_BYTES + 1 },
+    body: "x".repeat(MAX_BYTES + 1),
+  },
+  { what: "a request above the limit", value: "x".repeat(MAX_BYTES) },
+  { what: "no response within the timeout", timeoutMs: 20 },
+])(
+  "a unary call with $what ends as it does with connect-node",
+  async ({ head, body = "", value = "", timeoutMs = 60_000 }) => {
+    const port = await serveStreams((stream, request) => {
+      if (head === undefined) return;
+      const names = ["content-type", "connect-protocol-version", "connect-timeout-ms", "user-agent", "own"];
+      stream.respond({ ...head, date: "today", request: names.map((name) => request[name]).join() });
+      stream.end(Buffer.from(body, "latin1"));
+    });
+    const baseUrl = `http://127.0.0.1:${port}`;
+    const sessionManager = new Http2SessionManager(baseUrl);
+    onTestFinished(() => sessionManager.abort());
+    const limits = { readMaxBytes: MAX_BYTES, writeMaxBytes: MAX_BYTES, acceptCompression: [] };
+    const stock = createConnectTransport({ baseUrl, httpVersion: "2", sessionManager, ...limits });
+    const ours = dialerOf({
+      limits: { pingTimeoutMs: 60_000, closeGraceMs: 50, ...SIZE_LIMITS },
+    });
+    const outcomeOn = (transport: Transport): Promise<object> =>
+      transport.unary(Topics.method.create, undefined, timeoutMs, { Own: "0" }, { value }).then(
+        ({ message, header, trailer }) => ({ message, header: [...header], trailer: [...trailer] }),
+        (error: ConnectError) => ({ message: error.message, metadata: [...error.metadata] }),
+      );
+    expect(await outcomeOn(ours.dial(`127.0.0.1:${port}`))).toEqual(await outcomeOn(stock));
+  },
+);
 
 test.each<[string, (stream: ServerHttp2Stream) => void, boolean]>([
   ["refuses it", (stream) => stream.close(constants.NGHTTP2_REFUSED_STREAM), true],
@@ -101,13 +183,7 @@ test.each<[string, (stream: ServerHttp2Stream) => void, boolean]>([
     false,
   ],
 ])("a call is unavailable if the server %s", async (_, end, isUnsent) => {
-  const server = createServer().on("stream", (stream: ServerHttp2Stream) => {
-    stream.on("error", () => {});
-    stream.resume().on("end", () => setImmediate(end, stream));
-  });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  onTestFinished(() => void server.close());
-  const { client, dialer } = dial((server.address() as AddressInfo).port);
+  const { client, dialer } = dial(await serveStreams(end));
   const error = await client.set({}, OWN_STREAM).catch((thrown: unknown) => thrown);
   expect(error).toMatchObject({ code: Code.Unavailable });
   expect(dialer.neverSent(error)).toBe(isUnsent);
