@@ -11,10 +11,19 @@ import {
 } from "@bufbuild/protobuf";
 import * as fc from "fast-check";
 import { expect, test, vi } from "vitest";
+import { EntrySchema, HardStateSchema, MessageSchema } from "../../../src/gen/eraftpb_pb.js";
 import { PutRequestSchema, TxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
+import { ExchangedAnswerSchema, ExchangeResponseSchema } from "../../../src/gen/raftnode/calls_pb.js";
 import { KeyValueSchema } from "../../../src/gen/raftnode/kv_pb.js";
+import { BatchInventorySchema } from "../../../src/gen/records/raft_pb.js";
 import { KvCommandSchema, KvResultSchema } from "../../../src/gen/records/store_pb.js";
+import {
+  SendRaftMessageRequestSchema,
+  StreamRaftMessagesRequestSchema,
+  StreamRaftMessagesResponseSchema,
+} from "../../../src/gen/service_pb.js";
 import { decodeMessage, encodeMessage } from "../../../src/util/protobuf/codec.js";
+import { isCompilable } from "../../../src/util/protobuf/codec-source.js";
 import { propertyRuns } from "../../support/property.js";
 
 type Init = MessageInitShape<DescMessage>;
@@ -26,6 +35,7 @@ const EDGES = [0n, 7n, 14n, 28n, 31n, 32n, 49n, 53n, 56n, 63n, 64n].flatMap((bit
 const wide = fc.oneof(fc.constantFrom(...EDGES), fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }));
 const SCALARS: Partial<Record<ScalarType, fc.Arbitrary<unknown>>> = {
   [ScalarType.UINT32]: wide.map((value) => Number(BigInt.asUintN(32, value))),
+  [ScalarType.FIXED32]: wide.map((value) => Number(BigInt.asUintN(32, value))),
   [ScalarType.UINT64]: wide.map((value) => BigInt.asUintN(64, value)),
   [ScalarType.INT64]: wide.map((value) => BigInt.asIntN(64, value)),
   [ScalarType.BOOL]: fc.boolean(),
@@ -65,8 +75,15 @@ function outcomeOf(run: () => unknown): unknown {
   }
 }
 
-const schemas = [TxnRequestSchema, KvCommandSchema, KeyValueSchema].flatMap(({ file }) => file.messages);
-const frequent = fc.constantFrom<DescMessage>(TxnRequestSchema, KvCommandSchema, KvResultSchema);
+const schemas = [TxnRequestSchema, KvCommandSchema, KeyValueSchema, BatchInventorySchema].flatMap(
+  ({ file }) => file.messages,
+);
+const frequent = fc.constantFrom<DescMessage>(
+  TxnRequestSchema,
+  KvCommandSchema,
+  KvResultSchema,
+  BatchInventorySchema,
+);
 const messages = fc
   .oneof(frequent, fc.constantFrom(...schemas))
   .chain((schema) => messageOfType(schema, 3).map((init) => ({ schema, init })));
@@ -128,4 +145,22 @@ test("a process that forbids code generation falls back to protobuf-es", () => {
 test("a string keeps its byte order mark", () => {
   const key = "\ufeffconfig";
   expect(decodeMessage(KeyValueSchema, encodeMessage(KeyValueSchema, { key })).key).toBe(key);
+});
+
+// One field of an unsupported type would silently make each write encode its message by reflection.
+test.each([
+  MessageSchema,
+  EntrySchema,
+  HardStateSchema,
+  BatchInventorySchema,
+  ...BatchInventorySchema.fields.flatMap(({ message }) => message ?? []),
+  SendRaftMessageRequestSchema,
+  StreamRaftMessagesRequestSchema,
+  StreamRaftMessagesResponseSchema,
+  ExchangedAnswerSchema,
+  ExchangeResponseSchema,
+  KvCommandSchema,
+  KvResultSchema,
+])("$typeName, which is on the path of a write, compiles", (schema) => {
+  expect(isCompilable(schema)).toBe(true);
 });
