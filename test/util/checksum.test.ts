@@ -3,7 +3,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { rowChecksum } from "../../src/raft/storage/state/row-checksum.js";
-import { crc32 } from "../../src/util/checksum.js";
+import { crc32, reseedCrc32 } from "../../src/util/checksum.js";
 import { crc32ByTable } from "../../src/util/crc32.js";
 import { propertyRuns } from "../support/property.js";
 
@@ -32,5 +32,17 @@ test("a row of any length has the standard CRC-32 of its key and body", async ()
       expect(rowChecksum(key.toString("latin1"), Buffer.concat([body, rest]), body.length)).toBe(expected);
     }),
     propertyRuns(300),
+  );
+});
+
+test("a checksum that is moved to another seed equals the one that is computed from it", async () => {
+  const seed = fc.nat(2 ** 32 - 1);
+  const length = fc.oneof(fc.nat(40), fc.nat(200_000));
+  await fc.assert(
+    fc.property(length, fc.string({ minLength: 1 }), seed, seed, (bytes, pattern, one, other) => {
+      const data = Buffer.alloc(bytes, pattern);
+      expect(reseedCrc32(crc32(data, one), bytes, one, other)).toBe(crc32(data, other));
+    }),
+    propertyRuns(200),
   );
 });

@@ -11,6 +11,8 @@ export interface Put extends StoredItem {
   readonly database: LogDatabase;
   /** Whether the key is above all others of its database. An inventory lists a sequence of such puts by its two ends. */
   readonly isAppended?: boolean | undefined;
+  /** Set if the value is a run that was just encoded: its `groupChecksum`. */
+  readonly runSeed?: number | undefined;
 }
 
 export interface Removal {
@@ -34,12 +36,12 @@ export class WriteSet {
   }
 
   put(database: LogDatabase, key: Buffer, value: Buffer): void {
-    this.puts.push({ database, key, value, isAppended: false });
+    this.puts.push({ database, key, value, isAppended: false, runSeed: undefined });
   }
 
-  /** Puts a key that is above all others of the database. */
-  append(database: LogDatabase, key: Buffer, value: Buffer): void {
-    this.puts.push({ database, key, value, isAppended: true });
+  /** Puts the record of a run, under a key that is above all others of the database. */
+  append(database: LogDatabase, key: Buffer, value: Buffer, runSeed = 0): void {
+    this.puts.push({ database, key, value, isAppended: true, runSeed });
   }
 
   remove(database: LogDatabase, key: Buffer): void {

@@ -13,6 +13,7 @@ import type { Put } from "../write-set.js";
 import { RECORD_KEYS } from "./keys.js";
 import { sealRecord, unsealRecord } from "./record-codec.js";
 import { encodeIndex } from "./record-values.js";
+import { crc32OfRun } from "./run-codec.js";
 
 const VERSION_BYTES = 8;
 
@@ -63,7 +64,10 @@ export function readInventory(record: Buffer): BatchInventory | undefined {
 /** The checksum covers the keys too, because a key and its value may lie in different sectors. */
 export function checksumOf(puts: readonly Put[]): number {
   let checksum = 0;
-  for (const { key, value } of puts) checksum = crc32(value, crc32(key, checksum));
+  for (const { key, value, runSeed } of puts) {
+    checksum = crc32(key, checksum);
+    checksum = runSeed === undefined ? crc32(value, checksum) : crc32OfRun(value, runSeed, checksum);
+  }
   return checksum;
 }
 
