@@ -13,6 +13,8 @@ export interface LogWrite {
   readonly hardState: HardState | undefined;
   /** If false, the write may be deferred until the next one. */
   readonly mustSync: boolean;
+  /** @internal Whether messages should leave before the write is encoded. A commit waits longer for the followers than for the leader. */
+  readonly followsMessages?: boolean | undefined;
 }
 
 /**

@@ -12,7 +12,7 @@ const NOTHING_WRITTEN = Promise.resolve();
 /** The part of `LogWriter` that a group needs. */
 interface SharedWriter {
   readonly failure: Error | undefined;
-  enqueue(group: GroupWriter, change: LogChange): Promise<void>;
+  enqueue(group: GroupWriter, change: LogChange, followsMessages: boolean): Promise<void>;
 }
 
 export class GroupWriter implements StoredLog {
@@ -52,14 +52,14 @@ export class GroupWriter implements StoredLog {
   }
 
   /** Resolves when the change and all before it are on disk. */
-  enqueue(change: LogChange): Promise<void> {
+  enqueue(change: LogChange, followsMessages = false): Promise<void> {
     if (this.writer.failure !== undefined) return Promise.reject(this.writer.failure);
     const lazy = this.#lazyHardState;
     this.#lazyHardState = undefined;
     const full =
       lazy === undefined || change.hardState !== undefined ? change : { ...change, hardState: lazy };
     this.#unsyncedReady ??= change.readyNumber;
-    this.#tail = this.writer.enqueue(this, full);
+    this.#tail = this.writer.enqueue(this, full, followsMessages);
     return this.#tail;
   }
 

@@ -139,7 +139,8 @@ test("a batch that fills its encoding buffer is written completely", async () =>
   const entryBytes = MEMORY_BYTES / groups.length - ENTRY_HEADER_BYTES;
   // Each group's entry is followed by its hard state.
   const spares = [0, 1, 2].flatMap((states) => [-1, 0, 1].map((more) => states * HARD_STATE_BYTES + more));
-  const lengths = spares.map((spare) => [entryBytes - spare, entryBytes]);
+  // The buffer grows once a batch exceeds it, so the smallest batch comes first.
+  const lengths = spares.toReversed().map((spare) => [entryBytes - spare, entryBytes]);
   const { batches } = logs.stats();
   for (const [at, each] of lengths.entries()) {
     const writes = groups.map((log, nth) =>
@@ -147,8 +148,7 @@ test("a batch that fills its encoding buffer is written completely", async () =>
     );
     await Promise.all(writes);
   }
-  // The first round is too large for one batch.
-  expect(logs.stats().batches - batches).toBe(lengths.length + 1);
+  expect(logs.stats().batches - batches).toBe(lengths.length);
   await logs.close();
   const again = await openGroups(dir);
   for (const [nth, groupId] of [1n, 2n].entries()) {

@@ -1,9 +1,10 @@
 // Tests the log's file in isolation: read limits, errors for missing or damaged entries, and which changes need a transaction.
 
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { LogDatabase } from "../../../../src/gen/records/raft_pb.js";
-import { entrySize } from "../../../../src/raft/core/messages.js";
+import { entrySize, newNormalEntry } from "../../../../src/raft/core/messages.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
 import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { FIRST_ENTRY, groupEntryKey } from "../../../../src/raft/storage/log/records/group-keys.js";
@@ -117,4 +118,19 @@ test("stats() returns the final size after close()", async () => {
   await environment.write([changeOf({ entries: entriesOf(6, 6, 1, 100_000) })]);
   await environment.close();
   expect(environment.stats().usedBytes).toBeGreaterThan(usedBytes + 100_000);
+});
+
+test("a commit reaches the file without a turn of the event loop", async () => {
+  const environment = await filled();
+  const data = Buffer.from("the sixth entry");
+  const extent = { ...EXTENT, last: 6n };
+  const written = environment.write([
+    changeOf({ groupId: 0n, entries: [newNormalEntry(1n, 6n, data)], extent }),
+  ]);
+  const isInFile = (): boolean => readFileSync(environment.file).includes(data);
+  // The limit only ends a failing test, whose own timeout cannot fire in this loop.
+  for (let tries = 0; tries < 4_000 && !isInFile(); tries += 1)
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+  expect(isInFile()).toBe(true);
+  await written;
 });

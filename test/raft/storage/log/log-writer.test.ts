@@ -76,7 +76,7 @@ describe("writing", () => {
 
   test("reports a batch's bytes, including snapshots, after updating its groups", async () => {
     const disk = new Disk();
-    const snapshot = new Uint8Array(600_000);
+    const snapshot = new Uint8Array(2_400_000);
     for (const index of [10n, 20n]) void disk.log.enqueue({ reset: { index, term: 1n }, snapshot });
     void disk.log.enqueue({ entries: entriesOf(21, 22, 1, 100) });
     for (let batch = 0; batch < 3; batch += 1) {
@@ -85,8 +85,8 @@ describe("writing", () => {
       disk.finish();
     }
     expect(disk.reports).toEqual([
-      { bytes: 600_000, last: 10n },
-      { bytes: 600_000 + 2 * (ENTRY_HEADER_BYTES + 100), last: 22n },
+      { bytes: 2_400_000, last: 10n },
+      { bytes: 2_400_000 + 2 * (ENTRY_HEADER_BYTES + 100), last: 22n },
     ]);
   });
 
@@ -94,7 +94,7 @@ describe("writing", () => {
     const disk = new Disk();
     const other = new GroupWriter(disk.writer, 7n, disk.log);
     const write = (group: GroupWriter, index: number) =>
-      void group.enqueue({ entries: entriesOf(index, index, 1, 300_000) });
+      void group.enqueue({ entries: entriesOf(index, index, 1, 1_200_000) });
     for (const index of [1, 2, 3]) for (const group of [other, disk.log]) write(group, index);
     await disk.settle();
     disk.finish();
@@ -107,6 +107,18 @@ describe("writing", () => {
       "7: 3",
     ]);
   });
+
+  test.each([false, true])(
+    "a write waits for the end of the turn only after messages: %s",
+    async (followsMessages) => {
+      const disk = new Disk();
+      void disk.log.enqueue({ entries: entriesOf(1, 1, 1) }, followsMessages);
+      await Promise.resolve();
+      const commitsInTurn = disk.commits.length;
+      await disk.settle();
+      expect([commitsInTurn, disk.commits.length]).toEqual([followsMessages ? 0 : 1, 1]);
+    },
+  );
 
   test("a batch holds at most 4,096 changes", async () => {
     const disk = new Disk();
