@@ -151,7 +151,7 @@ test("a late timer measures how long the event loop stalled", async () => {
   const delay = new EventLoopDelay(clock);
   await clock.advance(500);
   await clock.stall(350);
-  expect(delay.view()).toMatchObject({ count: 11, sumMs: 300, maxMs: 300 });
+  expect(delay.view()).toMatchObject({ count: 6, sumMs: 250, maxMs: 250 });
   delay.stop();
   expect(clock.timerCount).toBe(0);
 });

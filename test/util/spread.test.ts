@@ -1,7 +1,7 @@
 // The periodic work of many streams, in simulated time.
 
 import { expect, test } from "vitest";
-import { withSharedIntervals } from "../../src/server/process/group-resources.js";
+import { withSharedIntervals } from "../../src/server/process/process-clocks.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { Random } from "../../src/testing/time/random.js";
 import { SpreadInterval } from "../../src/util/spread.js";

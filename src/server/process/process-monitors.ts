@@ -10,8 +10,7 @@ import { MachineMonitors } from "../monitoring/machine-monitors.js";
 import { OpenFiles } from "../monitoring/open-files.js";
 import { loadTracing, type Tracing } from "../monitoring/open-telemetry.js";
 import { RouteMetrics } from "../monitoring/route-metrics.js";
-
-const SAMPLE_INTERVAL_MS = 50;
+import { type ProcessClocks, SHARED_TIMER_MS } from "./process-clocks.js";
 
 export interface ProcessMonitors {
   readonly eventLoopDelay: EventLoopDelay;
@@ -26,11 +25,11 @@ export interface ProcessMonitors {
 
 export function startMonitors(
   dataDir: string,
-  clock: Clock,
+  { clock, groupClock }: ProcessClocks,
   logger: Logger,
   cleanup: Cleanup,
 ): ProcessMonitors {
-  const eventLoopDelay = new EventLoopDelay(clock);
+  const eventLoopDelay = new EventLoopDelay(groupClock);
   cleanup.add(async () => eventLoopDelay.stop());
   const openFiles = new OpenFiles(clock, logger);
   cleanup.add(async () => openFiles.stop());
@@ -46,7 +45,7 @@ export function startMonitors(
 }
 
 /**
- * Measures event loop delay as the lateness of a 50 ms timer. Everything on the event loop is delayed equally, including elections and
+ * Measures event loop delay as the lateness of the shared timer. Everything on the event loop is delayed equally, including elections and
  * heartbeats.
  */
 export class EventLoopDelay {
@@ -56,9 +55,9 @@ export class EventLoopDelay {
 
   constructor(clock: Clock) {
     this.#lastMs = clock.nowMs();
-    this.#cancel = clock.every(SAMPLE_INTERVAL_MS, () => {
+    this.#cancel = clock.every(SHARED_TIMER_MS, () => {
       const nowMs = clock.nowMs();
-      this.#delay.record(Math.max(0, nowMs - this.#lastMs - SAMPLE_INTERVAL_MS));
+      this.#delay.record(Math.max(0, nowMs - this.#lastMs - SHARED_TIMER_MS));
       this.#lastMs = nowMs;
     });
   }

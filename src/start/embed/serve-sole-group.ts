@@ -12,7 +12,7 @@ import { withoutData } from "../../server/services/monitoring/without-data.js";
 import type { NodePlan } from "./node-plan.js";
 import type { SoleGroup } from "./open-sole-group.js";
 
-const CALLS_PER_ELECTION_TIMEOUT = 4;
+const CALLS_PER_ELECTION_TIMEOUT = 5;
 
 /** @throws ListenError, or any error that the application's `routes` throws */
 export async function serveSoleGroup<M extends StateMachine>(

@@ -3,7 +3,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { Ticker } from "../../../src/raft/runtime/ticker.js";
-import { withSharedIntervals } from "../../../src/server/process/group-resources.js";
+import { processClocks, withSharedIntervals } from "../../../src/server/process/process-clocks.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../support/property.js";
 
@@ -91,4 +91,23 @@ test("callbacks repeat until cancelled, with one timer per period in use", async
     }
   });
   await fc.assert(property, propertyRuns(100));
+});
+
+test("the background checks of a process run on the timer of its ticks, and never early", async () => {
+  const manual = new ManualClock();
+  const { clock, groupClock } = processClocks(manual);
+  const startedMs = manual.nowMs();
+  const runs: string[] = [];
+  const start = (periodMs: number) =>
+    clock.every(periodMs, () => runs.push(`${periodMs} at ${manual.nowMs() - startedMs}`));
+  const stopTicks = groupClock.every(TICK_MS, () => {});
+  await manual.advance(30);
+  const stops = [stopTicks, start(200), start(500)];
+  expect(manual.timerCount).toBe(1);
+  // Another period keeps its own timer, because the detection of a lost process counts its runs.
+  stops.push(start(250));
+  await manual.advance(570);
+  expect(runs).toEqual(["250 at 280", "200 at 300", "200 at 500", "250 at 530", "500 at 600"]);
+  for (const stop of stops) stop();
+  expect(manual.timerCount).toBe(0);
 });
