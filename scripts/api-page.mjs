@@ -2,12 +2,11 @@
 // and for the options and results of those functions. The site has TypeDoc's pages instead, but those are neither in the repository nor in the package.
 
 import { join, posix } from "node:path";
-import { fileURLToPath } from "node:url";
+import { root } from "./checkout.mjs";
 import { ENTRY_POINTS, exportedNames } from "./exports.mjs";
 
 export const API_PAGE = "docs/reference/api.md";
 
-const root = fileURLToPath(new URL("..", import.meta.url));
 const NAME_LINK = /\[`([^`]+)`\]\(([^):#\s]*)(?:#([^)]*))?\)/g;
 /** The types of a function's options, and that of its result. */
 const OPTIONS_OR_RESULT = /\b[A-Z]\w+Options\b|(?<=\): (Promise<)?)[A-Z]\w+/g;

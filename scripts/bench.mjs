@@ -2,36 +2,18 @@
 // allocations can be counted between two heap measurements.
 
 import { spawnSync } from "node:child_process";
-import { mkdirSync, rmSync } from "node:fs";
-import { dirname, join } from "node:path";
-import { fileURLToPath, pathToFileURL } from "node:url";
-import { build } from "esbuild";
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { pathToFileURL } from "node:url";
+import { root } from "./checkout.mjs";
+import { bundleProgram } from "./program-bundle.mjs";
 import { useTemporaryHome } from "./temporary-home.mjs";
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
-// The bundle is written inside node_modules, so that it can resolve its external packages.
-const folder = join(root, "node_modules", ".cache", "raft-node");
-const bundle = join(folder, `bench-${process.pid}.mjs`);
-mkdirSync(folder, { recursive: true });
+// The examples import the package by name.
+const alias = { "raft-node": join(root, "src", "index.ts") };
+const bundle = await bundleProgram("bench/main.ts", `bench-${process.pid}.mjs`, { alias });
 const removeHome = useTemporaryHome();
 try {
-  await build({
-    entryPoints: [join(root, "bench", "main.ts")],
-    outfile: bundle,
-    bundle: true,
-    packages: "external",
-    // A path mapping points the compiler to lmdb's types, and the bundler would follow it too.
-    external: ["lmdb"],
-    // The examples import the package by name.
-    alias: { "raft-node": join(root, "src", "index.ts") },
-    platform: "node",
-    format: "esm",
-    target: "node26",
-    // Ignores tsconfig.json, which maps lmdb to its types.
-    tsconfigRaw: {},
-    sourcemap: "inline",
-    logLevel: "error",
-  });
   const start =
     `const { main } = await import(${JSON.stringify(pathToFileURL(bundle).href)});` +
     "process.exitCode = await main(process.argv.slice(1));";

@@ -10,7 +10,22 @@ const HASHED_FILE = /chunk-[A-Z0-9]{8}\.js/;
 /** A chunk is named after the parts of src/ that have at least this share of its code. */
 const MIN_SHARE = 0.15;
 
-/** Takes the result of a build with `metafile: true` and `write: false`. */
+/** Bundles the compiler's output for Node.js, and writes nothing. esbuild is loaded only here, because `prepare` also runs without it. */
+export async function bundle(root, options) {
+  const { build } = await import("esbuild");
+  return build({
+    absWorkingDir: root,
+    bundle: true,
+    platform: "node",
+    target: "node26",
+    metafile: true,
+    write: false,
+    logLevel: "error",
+    ...options,
+  });
+}
+
+/** Takes the result of `bundle`. */
 export function writeBundles(root, { metafile, outputFiles }) {
   const names = chunkNames(metafile.outputs);
   const renamed = (text) => text.replace(new RegExp(HASHED_FILE, "g"), (hashed) => names.get(hashed));

@@ -4,7 +4,7 @@
 import { spawnSync } from "node:child_process";
 import { basename, dirname } from "node:path";
 import durations from "../test/durations.json" with { type: "json" };
-import { CHECKOUT } from "./run-tool.mjs";
+import { root } from "./checkout.mjs";
 
 /** The sum of the files' recorded times. Two or three of them run at once. */
 const BUDGET_SECONDS = { code: 600, manual: 300 };
@@ -16,7 +16,7 @@ const MAX_FILES_OF_A_COMMIT = 30;
 const SEARCHED = { "src/raft/": "test/programs/simulation", "src/raft/core/": "test/programs/explore" };
 
 function git(...args) {
-  return spawnSync("git", args, { cwd: CHECKOUT, encoding: "utf8" }).stdout.split("\n").filter(Boolean);
+  return spawnSync("git", args, { cwd: root, encoding: "utf8" }).stdout.split("\n").filter(Boolean);
 }
 
 /** Returns the files that differ from `base`. By default, those are the uncommitted ones, or else those of the last commit. */

@@ -17,9 +17,10 @@ import { parseArgs } from "node:util";
 import manifest from "../package.json" with { type: "json" };
 import lock from "../package-lock.json" with { type: "json" };
 import { changedFiles, isManual, likeliestTests } from "./changed-tests.mjs";
+import { root } from "./checkout.mjs";
 import { checkLastRelease } from "./last-release.mjs";
 import { installOldestConnect } from "./oldest-connect.mjs";
-import { CHECKOUT, runProgram, runTool } from "./run-tool.mjs";
+import { runProgram, runTool } from "./run-tool.mjs";
 import { STATIC_CHECKS } from "./static-checks.mjs";
 import { REPORT_FLAGS, readTestReport } from "./test-report.mjs";
 
@@ -49,7 +50,7 @@ const TEST_STEPS = {
   rpc: {
     script: "test:cluster",
     paths: ["test/rpc/", "test/client/cluster/", "test/protocol/"],
-    prepare: () => installOldestConnect(CHECKOUT),
+    prepare: () => installOldestConnect(root),
   },
   cluster: { script: "test:cluster" },
   e2e: { script: "test:e2e" },
@@ -99,7 +100,7 @@ function parse() {
 }
 
 async function runAll() {
-  if (!existsSync(join(CHECKOUT, "node_modules", "typescript"))) {
+  if (!existsSync(join(root, "node_modules", "typescript"))) {
     console.error("The dependencies are not installed: run `npm ci` first.");
     return 1;
   }
@@ -130,8 +131,8 @@ function recordTimes(results) {
   const times = results.flatMap(({ times = [] }) => times).filter(([, seconds]) => seconds > 1);
   const steps = Object.fromEntries(results.map(({ title, seconds }) => [title, Math.round(seconds)]));
   const files = Object.fromEntries(times.toSorted());
-  mkdirSync(join(CHECKOUT, "reports"), { recursive: true });
-  writeFileSync(join(CHECKOUT, "reports/durations.json"), `${JSON.stringify({ steps, files }, null, 2)}\n`);
+  mkdirSync(join(root, "reports"), { recursive: true });
+  writeFileSync(join(root, "reports/durations.json"), `${JSON.stringify({ steps, files }, null, 2)}\n`);
   const slowest = times.toSorted(([, a], [, b]) => b - a).slice(0, 10);
   return slowest.map(([file, seconds]) => `${String(seconds).padStart(4)} s ${file}`);
 }
@@ -228,7 +229,7 @@ async function runTests(name, backgroundLog) {
   const paths = typeof chosen === "function" ? chosen() : chosen;
   if (paths !== chosen && paths.length === 0) return { passed: 0, skipped: 0, failures: [] };
   // Vitest ignores a path that matches nothing, as long as another one matches.
-  const missing = paths.find((path) => !existsSync(join(CHECKOUT, path)));
+  const missing = paths.find((path) => !existsSync(join(root, path)));
   if (missing !== undefined) throw new Error(`${missing} does not exist`);
   const env = prepare?.();
   const report = join(scratch, `${name}.json`);

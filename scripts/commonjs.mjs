@@ -4,7 +4,7 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
-import { withSourcePaths } from "./bundles.mjs";
+import { bundle, withSourcePaths } from "./bundles.mjs";
 import { licenses } from "./licenses.mjs";
 
 const BUNDLE = "dist/commonjs.cjs";
@@ -22,23 +22,15 @@ const AnyError = { [Symbol.hasInstance]: (value) => value instanceof Error || is
 
 /** @param {string} root the project root, with dist/ built */
 export async function writeCommonJs(root) {
-  const { build } = await import("esbuild");
   const { exports } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
   const entries = Object.values(exports).flatMap(({ require: own, default: module }) =>
     own === undefined ? [] : [{ own: own.default, module }],
   );
   const getters = entries.map(({ own, module }) => `get "${own}"() { return require("${module}"); }`);
-  const { metafile, outputFiles } = await build({
-    absWorkingDir: root,
+  const { metafile, outputFiles } = await bundle(root, {
     stdin: { contents: `module.exports = { ${getters.join(", ")} };`, resolveDir: root },
-    bundle: true,
     format: "cjs",
-    platform: "node",
-    target: "node26",
     define: { "import.meta.url": "moduleUrl" },
-    metafile: true,
-    write: false,
-    logLevel: "error",
     plugins: [{ name: "dependencies", setup: leaveDependenciesOut }],
   });
   const code = withSourcePaths(outputFiles[0].text).replaceAll(

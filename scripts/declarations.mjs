@@ -1,8 +1,9 @@
 // Removes the declaration files that no entry point refers to. The compiler writes one for every module, and all that stay in
 // dist/ are published.
 
-import { readdirSync, readFileSync, rmSync } from "node:fs";
+import { readFileSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { filesUnder } from "./checkout.mjs";
 import { entryPoints } from "./library.mjs";
 
 const RELATIVE_IMPORT = /(?:from |import[( ])"(\.[^"]*\.js)"/g;
@@ -17,8 +18,6 @@ export function pruneDeclarations(root) {
       used.add(declarationsOf(dirname(file), module));
     }
   }
-  for (const name of readdirSync(join(root, "dist"), { recursive: true })) {
-    const file = join(root, "dist", name);
-    if (name.endsWith(".d.ts") && !used.has(file)) rmSync(file);
-  }
+  for (const file of filesUnder("dist").map((path) => join(root, path)))
+    if (file.endsWith(".d.ts") && !used.has(file)) rmSync(file);
 }

@@ -1,10 +1,11 @@
 // Checks the docs against the program: links and anchors resolve, npm scripts exist, snippets compile, and every user-facing name is
 // documented. `npm run check` calls it. With --write, it regenerates the tables, the references and the links on names.
 
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, extname, join, posix, relative } from "node:path";
-import { fileURLToPath, pathToFileURL } from "node:url";
+import { existsSync, writeFileSync } from "node:fs";
+import { extname, join, posix } from "node:path";
+import { pathToFileURL } from "node:url";
 import { API_PAGE, apiSections, guideNames, nameLinks, unexplainedNames } from "./api-page.mjs";
+import { read, root } from "./checkout.mjs";
 import { commandReference } from "./command-reference.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { exportedNames } from "./exports.mjs";
@@ -15,7 +16,6 @@ import { snippetErrors } from "./snippets.mjs";
 // scripts/last-release.mjs looks for it here, in every release.
 export { pagePaths };
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
 /** The generated tables, by the name in their markers. Each can be on any page. */
 const TABLES = {
   metrics: () => metricsReference(root),
@@ -32,10 +32,6 @@ const TABLES = {
 /** The only pages that may link to the repository's code. The package leaves them out, so no other page may link to them. */
 const CODE_PAGES = ["docs/internals/architecture.md", "docs/internals/automatic-actions.md"];
 const CODE = /^(?!test\/README\.md$)(src|test|scripts|api|bench)(\/|$)/;
-
-function read(path) {
-  return readFileSync(join(root, path), "utf8");
-}
 
 function load(path) {
   return import(pathToFileURL(join(root, "dist", path)).href);
@@ -170,6 +166,6 @@ export async function checkDocs({ write = false } = {}) {
   return problems.length === 0;
 }
 
-if (process.argv[1] !== undefined && relative(process.argv[1], fileURLToPath(import.meta.url)) === "") {
+if (import.meta.main) {
   process.exitCode = (await checkDocs({ write: process.argv.includes("--write") })) ? 0 : 1;
 }

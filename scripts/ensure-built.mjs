@@ -3,10 +3,10 @@
 
 import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { dirname, join, relative } from "node:path";
+import { existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
+import { COMPILER, filesUnder, root } from "./checkout.mjs";
 import { bundleCommand } from "./command.mjs";
 import { writeCommonJs } from "./commonjs.mjs";
 import { pruneDeclarations } from "./declarations.mjs";
@@ -14,10 +14,7 @@ import { bundleLibrary, forwardEntryPoints } from "./library.mjs";
 import { buildPages } from "./pages.mjs";
 import { inlineSqliteThread } from "./sqlite-thread.mjs";
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
-const distDir = join(root, "dist");
-const stampFile = join(distDir, ".built-from");
-const compiler = join(root, "node_modules", "typescript", "bin", "tsc");
+const stampFile = join(root, "dist", ".built-from");
 // The lock is outside dist/, so that removing dist/ never removes a lock that is held.
 const lockDir = join(root, "node_modules", ".raft-node-build-lock");
 const LOCK_POLL_MS = 100;
@@ -29,7 +26,7 @@ const LOCK_WAIT_MS = 120_000;
  * @throws Error with the compiler's output if the build fails
  */
 export async function ensureBuilt() {
-  if (!existsSync(compiler)) {
+  if (!existsSync(COMPILER)) {
     throw new Error("The dependencies are not installed: run `npm ci` first.");
   }
   if (isFresh()) return { built: false, message: "dist/ is up to date" };
@@ -46,7 +43,7 @@ export async function ensureBuilt() {
 async function build() {
   const startedAt = performance.now();
   const fingerprint = sourceFingerprint();
-  const result = spawnSync(process.execPath, [compiler, "-p", "tsconfig.build.json", "--noCheck"], {
+  const result = spawnSync(process.execPath, [COMPILER, "-p", "tsconfig.build.json", "--noCheck"], {
     cwd: root,
     encoding: "utf8",
   });
@@ -86,27 +83,19 @@ function sourceFingerprint() {
     "scripts/licenses.mjs",
     "scripts/pages.mjs",
     "scripts/sqlite-thread.mjs",
-  ].map((name) => join(root, name));
-  for (const file of [...settings, ...filesUnder(join(root, "src"))]) {
-    const { mtimeMs, size } = statSync(file);
-    hash.update(`${relative(root, file)}\0${mtimeMs}\0${size}\n`);
+  ];
+  for (const file of [...settings, ...filesUnder("src")]) {
+    const { mtimeMs, size } = statSync(join(root, file));
+    hash.update(`${file}\0${mtimeMs}\0${size}\n`);
   }
   return hash.digest("hex");
 }
 
 function removeOutputsWithoutSource() {
-  for (const output of filesUnder(distDir)) {
-    const source = relative(distDir, output).replace(/(\.d\.ts|\.js|\.js\.map)$/, ".ts");
-    if (!existsSync(join(root, "src", source))) rmSync(output, { force: true });
+  for (const output of filesUnder("dist")) {
+    const source = output.replace("dist", "src").replace(/(\.d\.ts|\.js|\.js\.map)$/, ".ts");
+    if (!existsSync(join(root, source))) rmSync(join(root, output), { force: true });
   }
-}
-
-function filesUnder(dir) {
-  if (!existsSync(dir)) return [];
-  return readdirSync(dir, { recursive: true, withFileTypes: true })
-    .filter((entry) => entry.isFile())
-    .map((entry) => join(entry.parentPath, entry.name))
-    .sort();
 }
 
 async function takeLock() {
@@ -142,13 +131,15 @@ function ownerIsGone(ownerFile) {
   }
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) {
+/** Builds, and reports on standard error, because standard output is reserved for the command that runs next. */
+export async function buildAndReport() {
   try {
     const { message } = await ensureBuilt();
-    // Standard output is reserved for the command that runs next.
     console.error(message);
   } catch (error) {
     console.error(error.message);
     process.exitCode = 1;
   }
 }
+
+if (import.meta.main) await buildAndReport();

@@ -15,8 +15,9 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join, relative } from "node:path";
-import { fileURLToPath, pathToFileURL } from "node:url";
+import { join } from "node:path";
+import { pathToFileURL } from "node:url";
+import { COMPILER, root, VITEST } from "./checkout.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { useTemporaryHome } from "./temporary-home.mjs";
 import { REPORT_FLAGS } from "./test-report.mjs";
@@ -68,10 +69,7 @@ const TITLES_IF_CHANGED = {
   "the simulation of its upgrade": ["examples/becoming-a-database/*.ts", "examples/placement-center/gen"],
 };
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
 process.on("exit", useTemporaryHome());
-const VITEST = join(root, "node_modules/vitest/vitest.mjs");
-const COMPILER = join(root, "node_modules/typescript/bin/tsc");
 
 /** @returns {Promise<boolean | "skipped">} whether all checks passed; problems are printed */
 export async function checkLastRelease() {
@@ -214,6 +212,6 @@ function writeJson(folder, name, value) {
   writeFileSync(join(folder, name), JSON.stringify(value));
 }
 
-if (process.argv[1] !== undefined && relative(process.argv[1], fileURLToPath(import.meta.url)) === "") {
+if (import.meta.main) {
   process.exitCode = (await checkLastRelease()) ? 0 : 1;
 }

@@ -3,7 +3,7 @@
 
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { HASHED_NAME, writeBundles } from "./bundles.mjs";
+import { bundle, HASHED_NAME, writeBundles } from "./bundles.mjs";
 
 /** Returns the ES modules that package.json exports, relative to `root`. */
 export function entryPoints(root) {
@@ -24,25 +24,17 @@ export function forwardEntryPoints(root) {
 
 /** @param {string} root the project root, with the compiler's output in dist/ */
 export async function bundleLibrary(root) {
-  const { build } = await import("esbuild");
-  const result = await build({
-    absWorkingDir: root,
+  const result = await bundle(root, {
     entryPoints: entryPoints(root),
     outdir: "dist",
     // The module that finds the package's files must stay one folder below dist/.
     chunkNames: `chunks/${HASHED_NAME}`,
     allowOverwrite: true,
-    bundle: true,
     splitting: true,
     packages: "external",
     // The paths in tsconfig.json lead to type declarations, which cannot run.
     tsconfigRaw: {},
     format: "esm",
-    platform: "node",
-    target: "node26",
-    metafile: true,
-    write: false,
-    logLevel: "error",
   });
   writeBundles(root, result);
   // The compiler's source maps describe the files that the bundles have replaced.

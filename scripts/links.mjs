@@ -2,11 +2,10 @@
 // text, so without this check, moving a section would send an operator to nothing in the middle of an outage.
 // scripts/docs.mjs includes it. `node scripts/links.mjs` runs it alone, and needs no build.
 
-import { existsSync, readdirSync, readFileSync } from "node:fs";
-import { dirname, join, posix, relative, sep } from "node:path";
-import { fileURLToPath } from "node:url";
+import { existsSync } from "node:fs";
+import { join, posix } from "node:path";
+import { filesUnder, read, root } from "./checkout.mjs";
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const CODE_FOLDERS = ["src", "proto", "deploy", "examples", "bench", "scripts", "test"];
 const CODE_FILE = /(\.(tsx?|m?js|proto|yaml|json|toml|service)|Dockerfile)$/;
 /** A page's path, alone or followed by `#anchor` or `, Heading`. The field `see` of a remedy is relative to the manual's folder. */
@@ -14,17 +13,8 @@ const NAMED_PAGE =
   /(?:(?<![\w/])(?<folder>docs|deploy)\/|\bsee: ")(?<page>[\w/-]+\.md)(?:#(?<anchor>[\w-]+)|, (?<words>[A-Z].*?)(?=[.,;:)"`]|$))?/gm;
 const NAMED_DECISION = /\bdocs\/[\w/]*decisions\/\d{4}/g;
 
-function read(path) {
-  return readFileSync(join(root, path), "utf8");
-}
-
 function pathsIn(folders) {
-  return folders
-    .flatMap((folder) =>
-      readdirSync(join(root, folder), { recursive: true }).map((name) => join(folder, name)),
-    )
-    .map((path) => path.split(sep).join("/"))
-    .filter((path) => !path.includes("/._"));
+  return folders.flatMap(filesUnder).filter((path) => !path.includes("/._"));
 }
 
 /** Lists the pages of the manual, relative to the project root. */
@@ -89,7 +79,7 @@ export function brokenReferences() {
   });
 }
 
-if (process.argv[1] !== undefined && relative(process.argv[1], fileURLToPath(import.meta.url)) === "") {
+if (import.meta.main) {
   const problems = brokenReferences();
   for (const problem of problems) console.error(problem);
   process.exitCode = problems.length === 0 ? 0 : 1;

@@ -3,9 +3,9 @@
 // the scores from each file's last run. `--again` runs only new mutants and previous survivors. `--every N` runs a sample, which is
 // neither recorded nor judged. Exits with 1 if a part misses its requirement in mutation/parts.mjs.
 
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
-import { dirname, join, relative, resolve, sep } from "node:path";
-import { fileURLToPath } from "node:url";
+import { existsSync, mkdirSync, statSync, writeFileSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
+import { filesUnder, inProject, read, root } from "./checkout.mjs";
 import { Bench } from "./mutation/bench.mjs";
 import { bundleTests } from "./mutation/bundle.mjs";
 import { readExplanations } from "./mutation/explanations.mjs";
@@ -13,7 +13,6 @@ import { instrument } from "./mutation/instrument.mjs";
 import { PARTS } from "./mutation/parts.mjs";
 import { isUnnoticed, renderMutant, renderSummary, score, unexplained } from "./mutation/report.mjs";
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const REPORT = "reports/mutation/report.json";
 const EXPLANATIONS = "scripts/mutation/survivors.md";
 
@@ -53,7 +52,7 @@ async function main(args) {
 async function mutate(part, mutated, { again, every }) {
   const sources = mutableFiles(part);
   const tests = part.tests
-    .flatMap((folder) => filesUnder(folder, ".test.ts"))
+    .flatMap((folder) => filesAt(folder, ".test.ts"))
     .filter((file) => !isAmong(part.notRun, file) && !/\.(long|search)\.test\.ts$/.test(file));
   const { contents, mutants: all } = await instrument(root, sources, mutated);
   const mutants = all.filter((_, at) => at % every === 0);
@@ -144,9 +143,8 @@ function withKeys(mutants) {
 
 /** Reads the results of each file's last run, so that a long job can be done in parts. */
 function readReport() {
-  const path = join(root, REPORT);
-  if (!existsSync(path)) return [];
-  return JSON.parse(readFileSync(path, "utf8")).filter(({ file }) => existsSync(join(root, file)));
+  if (!existsSync(join(root, REPORT))) return [];
+  return JSON.parse(read(REPORT)).filter(({ file }) => existsSync(join(root, file)));
 }
 
 function writeReport(file, results) {
@@ -156,7 +154,7 @@ function writeReport(file, results) {
 }
 
 function mutableFiles({ sources, notMutated }) {
-  return sources.flatMap((folder) => filesUnder(folder, ".ts")).filter((file) => !isAmong(notMutated, file));
+  return sources.flatMap((folder) => filesAt(folder, ".ts")).filter((file) => !isAmong(notMutated, file));
 }
 
 function isAmong(paths, file) {
@@ -165,18 +163,15 @@ function isAmong(paths, file) {
 
 /** Returns the files that an argument matches, and prints an error if there are none. */
 function targetFiles(target) {
-  const path = relative(root, resolve(process.env.INIT_CWD ?? process.cwd(), target))
-    .split(sep)
-    .join("/");
+  const path = inProject(resolve(process.env.INIT_CWD ?? process.cwd(), target));
   const files = PARTS.flatMap(mutableFiles).filter((file) => isAmong([path], file));
   const folders = PARTS.flatMap(({ sources }) => sources).join(" or ");
   if (files.length === 0) console.error(`${target} matches no file in ${folders} that can be mutated`);
   return files;
 }
 
-function filesUnder(path, ending) {
-  if (statSync(join(root, path)).isFile()) return path.endsWith(ending) ? [path] : [];
-  return readdirSync(join(root, path))
-    .sort()
-    .flatMap((name) => filesUnder(`${path}/${name}`, ending));
+function filesAt(path, ending) {
+  return (statSync(join(root, path)).isFile() ? [path] : filesUnder(path)).filter((file) =>
+    file.endsWith(ending),
+  );
 }

@@ -3,13 +3,12 @@
 import { readFileSync, statSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { createServer } from "node:http";
-import { dirname, extname, join, relative, resolve } from "node:path";
-import { fileURLToPath } from "node:url";
+import { extname, join, relative, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { deflateRawSync } from "node:zlib";
+import { root } from "./checkout.mjs";
 import { buildPage } from "./pages.mjs";
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const USAGE = "usage: npm run playground -- [--out DIR] [--serve] [--port PORT] [--story FILE]";
 const TYPES = {
   ".html": "text/html; charset=utf-8",

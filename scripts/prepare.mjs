@@ -2,11 +2,10 @@
 // when the sources or build tools are missing, which must not fail the installation.
 
 import { existsSync } from "node:fs";
-import { dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
-import { ensureBuilt } from "./ensure-built.mjs";
+import { join } from "node:path";
+import { root } from "./checkout.mjs";
+import { buildAndReport } from "./ensure-built.mjs";
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const has = (...path) => existsSync(join(root, ...path));
 
 if (!has("tsconfig.build.json") || !has("src")) {
@@ -17,11 +16,5 @@ if (!has("tsconfig.build.json") || !has("src")) {
     "dist/ is not built: building requires the development dependencies, which `npm ci` installs",
   );
 } else {
-  try {
-    const { message } = await ensureBuilt();
-    console.error(message);
-  } catch (error) {
-    console.error(error.message);
-    process.exitCode = 1;
-  }
+  await buildAndReport();
 }

@@ -7,9 +7,9 @@ import { once } from "node:events";
 import { closeSync, mkdirSync, openSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
+import { root } from "./checkout.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { SEARCHES } from "./searches.mjs";
-import { root } from "./simulator-bundle.mjs";
 
 const USAGE = `usage: npm run search -- [--minutes N] [NAME...]\nnames: ${Object.keys(SEARCHES).join(", ")}`;
 const LOGS = join(root, "reports", "search");

@@ -3,11 +3,11 @@
 // is run with that theme.
 
 import { spawn } from "node:child_process";
-import { readdirSync, readFileSync, rmSync } from "node:fs";
-import { join, sep } from "node:path";
+import { rmSync } from "node:fs";
 import { pathToFileURL } from "node:url";
+import { filesUnder, read } from "./checkout.mjs";
 import { patch } from "./code-patch.mjs";
-import { bundleSimulator, root } from "./simulator-bundle.mjs";
+import { bundleSimulator } from "./simulator-bundle.mjs";
 
 const MUTANT_SEEDS = 500;
 const MUTANT_MINUTES = 30;
@@ -55,15 +55,13 @@ function hunt(url, theme, { seeds, minutes }) {
   hunting = child;
   let output = "";
   let isSpinning = false;
-  const spins = () => {
+  const silence = setTimeout(() => {
     isSpinning = true;
     child.kill("SIGKILL");
-  };
-  let silence = setTimeout(spins, SILENCE_MS);
+  }, SILENCE_MS);
   child.stdout.on("data", (chunk) => {
     output += chunk;
-    clearTimeout(silence);
-    silence = setTimeout(spins, SILENCE_MS);
+    silence.refresh();
   });
   const timeout = setTimeout(() => child.kill("SIGKILL"), minutes * 60_000);
   return new Promise((resolve) => {
@@ -83,12 +81,8 @@ function hunt(url, theme, { seeds, minutes }) {
 
 /** Locates each bug in the sources, and reports those that no longer match because the code has changed. */
 function placesOf(mutants) {
-  const paths = readdirSync(join(root, "src"), { recursive: true }).map((name) => `src/${name}`);
-  const texts = paths
-    .map((path) => path.split(sep).join("/"))
-    .filter((path) => path.endsWith(".ts") && !path.startsWith("src/gen/"))
-    .map((path) => [path, readFileSync(join(root, path), "utf8")]);
-  const sources = new Map(texts);
+  const paths = filesUnder("src").filter((path) => path.endsWith(".ts") && !path.startsWith("src/gen/"));
+  const sources = new Map(paths.map((path) => [path, read(path)]));
   const places = new Map();
   for (const mutant of mutants) {
     try {

@@ -1,12 +1,10 @@
 // Builds the simulator: the production code with simulated replacements for LMDB, files and HTTP/2, and optionally with one file
 // patched.
 
-import { existsSync, mkdirSync, readFileSync } from "node:fs";
-import { dirname, join, relative, sep } from "node:path";
-import { fileURLToPath } from "node:url";
-import { build } from "esbuild";
-
-export const root = dirname(dirname(fileURLToPath(import.meta.url)));
+import { existsSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
+import { inProject, read, root } from "./checkout.mjs";
+import { bundleProgram } from "./program-bundle.mjs";
 
 /** The product's clients have no injectable clock, and use globals. */
 const CLIENT_PARTS = [
@@ -67,16 +65,20 @@ const SIMULATED = [
   ["src/server/", "node:crypto", "disk/texts.ts"],
 ];
 
+/** Filters the paths for which esbuild calls a plugin. Calls for all files would take most of the time. */
+function anyOf(parts) {
+  return new RegExp(parts.join("|").replaceAll("/", "."));
+}
+
 function simulatedModules() {
   // Without this check, a moved file would silently stop being replaced.
   const missing = SIMULATED.flat().filter((path) => path.startsWith("src/") && !existsSync(join(root, path)));
   if (missing.length > 0) throw new Error(`the simulator replaces files that do not exist: ${missing}`);
+  const filter = anyOf(SIMULATED.map(([, name]) => basename(name, ".ts")));
   return {
     name: "simulated-modules",
     setup(building) {
-      building.onResolve({ filter: /./ }, ({ path, importer }) => {
-        // tsconfig.json maps lmdb to its types.
-        if (path === "lmdb") return { path, external: true };
+      building.onResolve({ filter }, ({ path, importer }) => {
         const from = inProject(importer);
         const imported = path.startsWith(".")
           ? inProject(join(dirname(importer), path)).replace(/\.js$/, ".ts")
@@ -88,25 +90,22 @@ function simulatedModules() {
   };
 }
 
-function inProject(path) {
-  return relative(root, path).split(sep).join("/");
-}
-
 const CLIENT_GLOBALS = `import { clearTimeout, Date, performance, setTimeout } from ${JSON.stringify(
   join(root, "test", "programs", "simulation", "client", "environment.ts"),
 )};`;
 
 /** Applies the optional file replacement, and injects simulated globals into the client's files. */
 function changedFiles(replaced) {
+  const filter = anyOf(CLIENT_PARTS.concat(replaced?.path ?? []));
   return {
     name: "changed-files",
     setup(building) {
-      building.onLoad({ filter: /\.ts$/ }, ({ path }) => {
+      building.onLoad({ filter }, ({ path }) => {
         const name = inProject(path);
         const contents = name === replaced?.path ? replaced.contents : undefined;
         const isClient = CLIENT_PARTS.some((part) => name.startsWith(part));
         if (!isClient) return contents && { contents, loader: "ts" };
-        return { contents: `${CLIENT_GLOBALS} ${contents ?? readFileSync(path, "utf8")}`, loader: "ts" };
+        return { contents: `${CLIENT_GLOBALS} ${contents ?? read(name)}`, loader: "ts" };
       });
     },
   };
@@ -116,22 +115,7 @@ function changedFiles(replaced) {
  * Bundles `entry` of test/programs/simulation and returns the path of the bundle.
  * @param {{ entry: string, outfile: string, replaced?: { path: string, contents: string } }} options
  */
-export async function bundleSimulator({ entry, outfile, replaced }) {
-  // The bundle is written inside node_modules, so that it can resolve its external packages.
-  const folder = join(root, "node_modules", ".cache", "raft-node");
-  mkdirSync(folder, { recursive: true });
-  const path = join(folder, outfile);
-  await build({
-    entryPoints: [join(root, "test", "programs", "simulation", entry)],
-    outfile: path,
-    bundle: true,
-    packages: "external",
-    platform: "node",
-    format: "esm",
-    target: "node26",
-    sourcemap: "inline",
-    logLevel: "error",
-    plugins: [simulatedModules(), changedFiles(replaced)],
-  });
-  return path;
+export function bundleSimulator({ entry, outfile, replaced }) {
+  const plugins = [simulatedModules(), changedFiles(replaced)];
+  return bundleProgram(`test/programs/simulation/${entry}`, outfile, { plugins });
 }

@@ -4,12 +4,11 @@
 import { execSync, spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { basename, delimiter, dirname, join, posix } from "node:path";
-import { fileURLToPath } from "node:url";
 import { parseSync, Visitor } from "oxc-parser";
 import { API_PAGE } from "./api-page.mjs";
+import { COMPILER, root } from "./checkout.mjs";
 import { exportedNames } from "./exports.mjs";
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const SNIPPET =
   /(?:<!-- (?<mark>fragment)\b:?(?<given>(?:(?!-->).)*)-->\s*|\/(?<example>[\w.-]+\.ts): npm run fix -->\n|\sas\s+`(?<file>[\w.-]+\.m?[jt]s)`[^\n]*\n\n)?^ *```(?<language>ts|typescript|js|javascript)\b[^\n]*\n(?<code>.*?)^ *```/dgms;
 
@@ -127,8 +126,7 @@ function boundBy(node) {
 
 function compile(folder) {
   writeFileSync(join(folder, "tsconfig.json"), JSON.stringify({ compilerOptions: COMPILER_OPTIONS }));
-  const compiler = join(root, "node_modules/typescript/bin/tsc");
-  const { status, stdout, stderr } = spawnSync(process.execPath, [compiler, "--pretty", "false"], {
+  const { status, stdout, stderr } = spawnSync(process.execPath, [COMPILER, "--pretty", "false"], {
     cwd: folder,
     encoding: "utf8",
   });

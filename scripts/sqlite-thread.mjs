@@ -2,21 +2,14 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { withSourcePaths } from "./bundles.mjs";
+import { bundle, withSourcePaths } from "./bundles.mjs";
 
 /** @param {string} root the project root, with the compiler's output in dist/ */
 export async function inlineSqliteThread(root) {
-  const { build } = await import("esbuild");
-  const { outputFiles } = await build({
-    absWorkingDir: root,
+  const { outputFiles } = await bundle(root, {
     entryPoints: ["dist/sqlite/thread/main.js"],
-    bundle: true,
     tsconfigRaw: {},
     format: "cjs",
-    platform: "node",
-    target: "node26",
-    write: false,
-    logLevel: "error",
   });
   // The CommonJS copy rewrites `instanceof Error` even in a string, and the thread would lack the name that it puts there.
   const code = withSourcePaths(outputFiles[0].text).replaceAll("instanceof Error", "instanceof (Error)");

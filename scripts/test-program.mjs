@@ -2,11 +2,11 @@
 // folder of test/programs/ whose main.ts exports `main(args, commandMain)`. Each returns its exit status.
 
 import { renameSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { build } from "esbuild";
+import { root } from "./checkout.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
-import { root } from "./simulator-bundle.mjs";
+import { bundleProgram } from "./program-bundle.mjs";
 import { useTemporaryHome } from "./temporary-home.mjs";
 import { VITEST_RUNS } from "./vitest-runs.mjs";
 
@@ -14,25 +14,11 @@ const [name, ...args] = process.argv.slice(2);
 process.on("exit", useTemporaryHome());
 
 async function load(entry) {
-  // The bundle is written inside node_modules, so that it can resolve its external packages.
-  const outfile = join(root, "node_modules", ".cache", "raft-node", `${name}.mjs`);
   // Another run of the same program must not load a half-written file.
-  const unfinished = `${outfile}.${process.pid}`;
-  await build({
-    entryPoints: [join(root, "test", entry)],
-    outfile: unfinished,
-    bundle: true,
-    packages: "external",
-    // The paths in tsconfig.json lead to type declarations, which cannot run.
-    tsconfigRaw: {},
-    platform: "node",
-    format: "esm",
-    target: "node26",
-    sourcemap: "inline",
-    logLevel: "error",
-  });
-  renameSync(unfinished, outfile);
-  return import(pathToFileURL(outfile).href);
+  const unfinished = await bundleProgram(`test/${entry}`, `${name}.mjs.${process.pid}`);
+  const bundle = join(dirname(unfinished), `${name}.mjs`);
+  renameSync(unfinished, bundle);
+  return import(pathToFileURL(bundle).href);
 }
 
 if (Object.hasOwn(VITEST_RUNS, name)) {

@@ -3,7 +3,6 @@
 // file or test has no result, and prints each test that has needed a retry.
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
-import { fileURLToPath } from "node:url";
 
 /** Enough lines of an error to show the expectation and its location. */
 const MAX_LINES = 4;
@@ -11,11 +10,7 @@ const MAX_LINE_LENGTH = 300;
 const FOREIGN_FRAME = /node_modules|<anonymous>|node:/;
 
 /** The flags of Vitest that add this reporter. A forgotten `test.only` would leave out the other tests of its file. */
-export const REPORT_FLAGS = [
-  "--reporter=default",
-  `--reporter=${fileURLToPath(import.meta.url)}`,
-  "--allowOnly=false",
-];
+export const REPORT_FLAGS = ["--reporter=default", `--reporter=${import.meta.filename}`, "--allowOnly=false"];
 
 export default class TestReport {
   #path;

@@ -4,10 +4,8 @@
 import { spawn, spawnSync } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { once } from "node:events";
-import { readdirSync, readFileSync } from "node:fs";
-import { join, sep } from "node:path";
 import { parseArgs } from "node:util";
-import { root } from "./simulator-bundle.mjs";
+import { filesUnder, read, root, VITEST } from "./checkout.mjs";
 
 export const VITEST_RUNS = { crash, faults, "go-worker": goWorker, properties, scenarios };
 
@@ -103,11 +101,9 @@ async function properties(args) {
 
 /** Returns the paths of the test files that have properties. */
 export function propertyTests() {
-  return readdirSync(join(root, "test"), { recursive: true })
-    .map((name) => `test/${name.split(sep).join("/")}`)
-    .filter((path) => path.endsWith(".test.ts"))
-    .filter((path) => readFileSync(join(root, path), "utf8").includes("propertyRuns("))
-    .sort();
+  return filesUnder("test").filter(
+    (path) => path.endsWith(".test.ts") && read(path).includes("propertyRuns("),
+  );
 }
 
 function integer(values, name, least) {
@@ -119,9 +115,8 @@ function integer(values, name, least) {
 }
 
 async function vitest(args, env) {
-  const program = join(root, "node_modules", "vitest", "vitest.mjs");
   const options = { cwd: root, stdio: "inherit", env: { ...process.env, ...env } };
-  const child = spawn(process.execPath, [program, "run", ...args], options);
+  const child = spawn(process.execPath, [VITEST, "run", ...args], options);
   const stop = (signal) => {
     child.kill(signal);
     process.exit(130);
