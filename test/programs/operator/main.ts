@@ -5,7 +5,7 @@ import { freePorts } from "../../support/ports.js";
 import { simulateTime } from "./idle-time.js";
 import { runOnce } from "./run.js";
 
-const USAGE = "usage: npm run test:operator -- [--minutes N | --seeds N] [--seed N] [--steps N] [--trace]";
+const USAGE = "usage: npm run test:operator -- [--minutes N | --seeds N] [--seed N]... [--steps N] [--trace]";
 const MAX_SEED = 2 ** 31;
 const PORTS = 16;
 
@@ -16,17 +16,19 @@ export async function main(args: readonly string[]): Promise<never> {
     options: {
       minutes: { type: "string" },
       seeds: { type: "string" },
-      seed: { type: "string" },
+      seed: { type: "string", multiple: true },
       steps: { type: "string", default: "12" },
       trace: { type: "boolean", default: false },
     },
   });
-  const first = Number(values.seed ?? Math.floor(Math.random() * MAX_SEED));
-  const isOne = values.seed !== undefined && values.minutes === undefined;
-  const seeds = Number(values.seeds ?? (isOne ? 1 : MAX_SEED));
-  const minutes = Number(values.minutes ?? (values.seeds === undefined ? 1 : Number.POSITIVE_INFINITY));
+  const named = values.seed?.map(Number) ?? [];
+  const [first = Math.floor(Math.random() * MAX_SEED)] = named;
+  const isReplay = named.length > 0 && values.minutes === undefined;
+  const seeds = Number(values.seeds ?? (isReplay ? named.length : MAX_SEED));
+  const isCounted = isReplay || values.seeds !== undefined;
+  const minutes = Number(values.minutes ?? (isCounted ? Number.POSITIVE_INFINITY : 1));
   const steps = Number(values.steps);
-  if (![first, seeds, steps].every(Number.isSafeInteger) || !(minutes > 0)) {
+  if (![...named, seeds, steps].every(Number.isSafeInteger) || !(minutes > 0)) {
     console.error(USAGE);
     process.exit(2);
   }
@@ -38,7 +40,7 @@ export async function main(args: readonly string[]): Promise<never> {
   const total = { seeds: 0, failed: 0, steps: 0, acknowledged: 0 };
   const commands: Record<string, { succeeded: number; failed: number }> = {};
   for (; total.seeds < seeds && process.uptime() < endSeconds; total.seeds += 1) {
-    const seed = first + total.seeds;
+    const seed = named[total.seeds] ?? first + total.seeds;
     const report = await runOnce({ seed, steps, ports, trace: values.trace ? console.log : undefined });
     total.steps += report.steps;
     total.acknowledged += report.acknowledged;
