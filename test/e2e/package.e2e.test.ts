@@ -183,7 +183,7 @@ test.each(["npm", "pnpm"] as const)(
 
 test(
   "an installation from git builds a working package from the files that the Dockerfile copies",
-  async ({ skip }) => {
+  ({ skip }) => {
     skip(spawnSync("git", ["--version"]).status !== 0, "git is not installed");
     const repository = temporaryFolder();
     const other = new NpmProject("module");
@@ -216,8 +216,11 @@ test(
     other.write("main-job.js", MAIN_JOB);
     expect(other.node("main-job.js")).toBe("hello\n");
     expect(other.command("get", "--help")).toContain("raft-node get");
-    linkExamplePackages(other);
-    await runExamples(other);
+    // The other tests of the archive therefore hold for this package too.
+    const built = packed.filter((path) => path.startsWith("dist/"));
+    const textIn = ({ folder }: NpmProject, path: string): string =>
+      readFileSync(join(folder, "node_modules/raft-node", path), "utf8");
+    expect(built.filter((path) => textIn(other, path) !== textIn(project, path))).toEqual([]);
   },
   GIT_TIMEOUT_MS,
 );
