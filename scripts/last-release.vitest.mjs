@@ -1,7 +1,8 @@
 // Configures Vitest for the tests of the last release, in whose folder last-release.mjs has installed the current package. The
 // release's own configuration would build its sources again, and resolve `raft-node` to them.
 
-import { fileURLToPath } from "node:url";
+import { join } from "node:path";
+import { root } from "./checkout.mjs";
 
 export default {
   resolve: {
@@ -20,7 +21,8 @@ export default {
     // The rolling upgrades run at the same time.
     maxWorkers: 1,
     isolate: false,
-    setupFiles: [fileURLToPath(new URL("../test/end-blocked-tests.ts", import.meta.url))],
+    globalSetup: join(root, "test/compile-cache.ts"),
+    setupFiles: [join(root, "test/end-blocked-tests.ts")],
     server: { deps: { external: [/\/dist\/.*\.js$/] } },
     env: { NODE_EXTRA_CA_CERTS: "", MACHINE_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS ?? "" },
     // The timeouts only catch hangs, so that a busy machine does not fail a test. Each retry has its own.
