@@ -26,21 +26,21 @@ import { applyUpgradeSteps } from "./upgrade-steps.mjs";
 /** The commit of the last release. */
 const LAST_RELEASE = "6e42afb00f3604bcce560a194f09dfc3b975a8e6";
 
-/** The tests of the last release that run its examples and the snippets of its manual. */
+/** The tests of the last release that run the snippets of its manual. */
 const EXAMPLE_TESTS = [
-  "test/database/client/tenants.cluster",
   "test/database/client/worker-setup.e2e",
-  "test/e2e/embedding.e2e",
   "test/e2e/getting-started.e2e",
-  "test/e2e/own-state-machine.e2e",
   "test/e2e/package.e2e",
-  "test/e2e/placement-example/service.e2e",
   "test/e2e/testing-as-a-user.search",
-  "test/database/engine/database-recipes.costly",
   "test/database/protocol/leases/while-held.costly",
 ];
-/** Maps further tests to their examples. While those are unchanged, this checkout's own tests run the same code. */
+/** Maps further tests to their examples. While both are unchanged, this checkout's own tests run the same code. */
 const TESTS_IF_CHANGED = {
+  "test/database/client/tenants.cluster": ["examples/database/tenants.ts"],
+  "test/database/engine/database-recipes.costly": ["examples/database"],
+  "test/e2e/embedding.e2e": ["examples/seats*", "test/e2e/embedder.mjs"],
+  "test/e2e/own-state-machine.e2e": ["examples/own-state-machine"],
+  "test/e2e/placement-example/service.e2e": ["examples/placement-center"],
   "test/e2e/node-http2.e2e": ["docs/operate/node-http2.md"],
   "test/e2e/other-languages.e2e": ["examples/other-languages"],
   "test/e2e/ready-loop.e2e": ["examples/ready-loop.ts"],
@@ -57,6 +57,8 @@ const OTHER_TITLES = [
   "simulation finds",
   "when installed by",
   "10,000 remote commands",
+  "the oldest TypeScript",
+  "V8's coverage",
   // Its script gives the nodes the real home folder.
   "npm run example checks",
   // These suites of while-held run no example, and use internal classes of the release.
@@ -64,8 +66,9 @@ const OTHER_TITLES = [
 ];
 /** Like `TESTS_IF_CHANGED`, for parts of titles. */
 const TITLES_IF_CHANGED = {
-  // The release's machine runs in service.e2e in any case.
+  // The release's machine runs in service.e2e if it has changed.
   "passes its own tests": ["examples/placement-center/machine.test.ts"],
+  "the recipe for tenants": ["examples/database/tenants*"],
   "the simulation of its upgrade": ["examples/becoming-a-database/*.ts", "examples/placement-center/gen"],
 };
 
@@ -178,7 +181,9 @@ async function snippetsCompile(release) {
 
 function examplesRun(release) {
   const config = join(root, "scripts/last-release.vitest.mjs");
-  const changed = Object.keys(TESTS_IF_CHANGED).filter((file) => hasChanged(TESTS_IF_CHANGED[file]));
+  const changed = Object.keys(TESTS_IF_CHANGED).filter((file) =>
+    hasChanged([`${file}.test.ts`, ...TESTS_IF_CHANGED[file]]),
+  );
   const repeated = Object.keys(TITLES_IF_CHANGED).filter((title) => !hasChanged(TITLES_IF_CHANGED[title]));
   const titles = `^(?!.*(${[...OTHER_TITLES, ...repeated].join("|")}))`;
   const args = ["run", "--root", release, "--config", config, "--testNamePattern", titles, ...REPORT_FLAGS];
@@ -189,10 +194,10 @@ function examplesRun(release) {
   return missing.length === 0 && run(process.execPath, [VITEST, ...args, ...files], release);
 }
 
-/** Whether more than line comments and relative imports have changed since the release. */
+/** Whether more than line comments, relative imports and the examples' READMEs have changed since the release. */
 function hasChanged(paths) {
   const ignored = ["^ *//", ' from "\\.'].map((pattern) => `--ignore-matching-lines=${pattern}`);
-  const args = ["diff", "--exit-code", ...ignored, LAST_RELEASE, "--", ...paths];
+  const args = ["diff", "--exit-code", ...ignored, LAST_RELEASE, "--", ...paths, ":!examples/*.md"];
   return spawnSync("git", args, { cwd: root }).status !== 0;
 }
 
