@@ -56,7 +56,7 @@ const TEST_STEPS = {
   e2e: { script: "test:e2e" },
   browser: { script: "test:browser", mayAllSkip: !process.env.CHROMIUM },
   long: { script: "test:long" },
-  search: { script: "test:search", beside: "cluster" },
+  search: { script: "test:search", beside: "static" },
 };
 
 /** `run` resolves with the numbers of passed and skipped tests, and a description of each failure. */
@@ -158,12 +158,13 @@ async function runSteps(steps) {
   // With `--only`, all steps run the same files.
   const inBackground = steps.filter(({ beside }) => names.includes(beside) && !flags.only);
   const results = [];
-  const started = [];
+  const started = new Map();
   for (const step of steps.filter((step) => !inBackground.includes(step))) {
-    started.push(...inBackground.filter(({ beside }) => beside === step.name).map(startInBackground));
+    for (const other of inBackground.filter(({ beside }) => beside === step.name))
+      started.getOrInsertComputed(other, startInBackground);
     results.push(await printStep(step.title, () => runStep(step)));
   }
-  for (const { title, finish } of started) results.push(await printStep(title, finish));
+  for (const { title, finish } of started.values()) results.push(await printStep(title, finish));
   return results;
 }
 
