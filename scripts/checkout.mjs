@@ -1,7 +1,7 @@
 // The files of this checkout.
 
 import { readdirSync, readFileSync } from "node:fs";
-import { dirname, join, relative, sep } from "node:path";
+import { dirname, join, relative, resolve, sep } from "node:path";
 import { fileURLToPath } from "node:url";
 
 export const root = dirname(dirname(fileURLToPath(import.meta.url)));
@@ -19,7 +19,7 @@ export function inProject(path) {
 
 /** Returns the files below a folder of the checkout, sorted and in the form of `inProject`. */
 export function filesUnder(folder) {
-  return readdirSync(join(root, folder), { recursive: true, withFileTypes: true })
+  return readdirSync(resolve(root, folder), { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map((entry) => inProject(join(entry.parentPath, entry.name)))
     .sort();

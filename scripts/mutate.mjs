@@ -56,7 +56,7 @@ async function mutate(part, mutated, { again, every }) {
     .filter((file) => !isAmong(part.notRun, file) && !/\.(long|search)\.test\.ts$/.test(file));
   const { contents, mutants: all } = await instrument(root, sources, mutated);
   const mutants = all.filter((_, at) => at % every === 0);
-  const bundle = (replaced) => bundleTests(root, sources, tests, replaced);
+  const bundle = (replaced) => bundleTests(sources, tests, replaced);
 
   const bench = new Bench({ ...part.env, ...process.env });
   try {

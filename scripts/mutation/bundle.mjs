@@ -1,20 +1,17 @@
-// Bundles all tests of a part with its mutated code into one script, in which each test file is a function.
-
-import { readFileSync } from "node:fs";
-import { dirname, join, relative, sep } from "node:path";
-import { fileURLToPath, pathToFileURL } from "node:url";
+import { dirname, join } from "node:path";
+import { pathToFileURL } from "node:url";
 import { build } from "esbuild";
+import { inProject, read, root } from "../checkout.mjs";
 
-const TEST_API = join(dirname(fileURLToPath(import.meta.url)), "test-api.mjs");
+const TEST_API = join(import.meta.dirname, "test-api.mjs");
 
 /**
- * @param root the project root
  * @param sourceFiles paths relative to the root
  * @param testFiles paths relative to the root
  * @param contents replacement file contents, by path relative to the root
  * @returns CommonJS code that exports `loadSources`, `files` (functions by path) and `collect` (see test-api.mjs)
  */
-export async function bundleTests(root, sourceFiles, testFiles, contents) {
+export async function bundleTests(sourceFiles, testFiles, contents) {
   const loads = testFiles.map((file) => `${JSON.stringify(file)}: () => require("./${file}"),`);
   const sources = sourceFiles.map((file) => `require("./${file}");`);
   const { outputFiles } = await build({
@@ -32,12 +29,12 @@ export async function bundleTests(root, sourceFiles, testFiles, contents) {
     format: "cjs",
     target: "node26",
     logLevel: "error",
-    plugins: [{ name: "mutation", setup: (plugin) => replaceFiles(plugin, root, contents) }],
+    plugins: [{ name: "mutation", setup: (plugin) => replaceFiles(plugin, contents) }],
   });
   return outputFiles[0].text;
 }
 
-function replaceFiles(plugin, root, contents) {
+function replaceFiles(plugin, contents) {
   plugin.onResolve({ filter: /^vitest$/ }, () => ({ path: TEST_API }));
   // Third-party code is loaded once, not for every mutant.
   plugin.onResolve(
@@ -48,8 +45,8 @@ function replaceFiles(plugin, root, contents) {
     }),
   );
   plugin.onLoad({ filter: /\.ts$/ }, ({ path }) => {
-    const file = relative(root, path).split(sep).join("/");
-    const code = contents.get(file) ?? readFileSync(path, "utf8");
+    const file = inProject(path);
+    const code = contents.get(file) ?? read(file);
     return {
       loader: "ts",
       contents: code
