@@ -90,7 +90,7 @@ describe("a peer that restarts", () => {
   });
 
   it("is redialled as soon as it sends a request, despite the backoff", async () => {
-    const one = await start({ id: 1n, limits: { backoffMinMs: 60_000, backoffMaxMs: 60_000 } });
+    const one = await start({ id: 1n, limits: { backoffMinMs: 600_000, backoffMaxMs: 600_000 } });
     const two = await start({ id: 2n });
     const proxy = await relayTo(two.address);
     proxy.reject();

@@ -86,7 +86,10 @@ describe("mutual TLS", () => {
     const closed = new Promise((resolve) => client.once("close", resolve));
     client.on("error", () => undefined);
     client.resume();
-    client.renegotiate({}, () => undefined);
+    const outcome = new Promise((resolve) =>
+      client.renegotiate({}, (error) => resolve(error ? "closed" : "renegotiated")),
+    );
+    expect(await Promise.race([outcome, closed.then(() => "closed")])).toBe("closed");
     await closed;
   });
 

@@ -163,7 +163,7 @@ describe("a connection with an incomplete handshake", () => {
     { http: "1.1", isSecure: true, text: "\x16\x03\x01\x10\x00\x01" },
     { http: "1.1 beside 2", isSecure: false, text: "GET /livez HTTP/1.1\r\nHost: x\r\nx: y" },
   ] as const)("times out: HTTP/$http, TLS $isSecure, $said", async ({ text, ...kind }) => {
-    const socket = await open(await start(kind, { handshakeTimeoutMs: 30 }), text);
+    const socket = await open(await start(kind, { handshakeTimeoutMs: 30, idleConnectionMs: 600_000 }), text);
     await closed(socket);
   });
 });
@@ -306,14 +306,17 @@ describe("an established connection", () => {
   it.each(["1.1", "1.1 beside 2"] as const)(
     "is evicted between requests at the connection limit: HTTP/%s",
     async (http) => {
-      const listener = await start({ http, isSecure: false }, { maxConnections: 1 });
+      const listener = await start(
+        { http, isSecure: false },
+        { maxConnections: 1, idleConnectionMs: 600_000 },
+      );
       const request = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
       const idle = await open(listener, request);
       await once(idle, "data");
       const idleClosed = closed(idle);
       await closed(await open(listener));
       await idleClosed;
-      await once(await open(listener, request), "data");
+      expect(String(await once(await open(listener, request), "data"))).toMatch(/^HTTP\/1.1 404/);
     },
   );
 

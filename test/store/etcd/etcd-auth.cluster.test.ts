@@ -535,13 +535,15 @@ test("with users enabled, peer tokens can be rolled out one node at a time", asy
   writeFileSync(peerTokenFile, nodes.token);
   const introduced = new Set<bigint>();
   const access = { tokensFile, peerTokenFile, anonymous: true };
-  const { cluster } = await start(3, { perNode: (id) => (introduced.has(id) ? { access } : {}) });
-  const { id } = (await cluster.follower()).node;
-  introduced.add(id);
-  await cluster.stopNode(id);
-  await cluster.startNode(id);
-  await cluster.leader();
-  await cluster.node(id).node.readIndex({ deadlineMs: 15_000 });
+  const { cluster, login } = await start(3, { perNode: (id) => (introduced.has(id) ? { access } : {}) });
+  for (const id of [1n, 2n, 3n]) {
+    introduced.add(id);
+    await cluster.stopNode(id);
+    await cluster.startNode(id);
+    await cluster.leader();
+    const read = async () => (await login("root", id)).kv.range({ key: bytes("other") });
+    await expect.poll(read).toMatchObject({ count: 1n });
+  }
 });
 
 test("a lagging node admits a user that it has not applied yet, in every API", async () => {

@@ -16,6 +16,8 @@ test.each(Object.entries(FEATURES))("can set up %s", (name, { begin, isActive })
 
 describe.each(Object.keys(FEATURES))("a group with %s", (feature) => {
   test("stays safe when combined with other features and events", () => {
-    for (const meeting of meetings(1 / 12)) if (meeting.one === feature) playMeeting(meeting);
+    const played = meetings(1 / 12).filter(({ one }) => one === feature);
+    for (const meeting of played) playMeeting(meeting);
+    expect(new Set([feature, ...played.map(({ other }) => other)])).toEqual(new Set(Object.keys(FEATURES)));
   });
 });

@@ -34,7 +34,7 @@ test("an idle peer is probed four times per election timeout", async () => {
 
 test("a moved peer is reached while a closing group still waits at its old address", async () => {
   const silent = await rawServer();
-  const limits = { connectTimeoutMs: 600_000, envelopeDeadlineMs: 600_000, closeGraceMs: 5_000 };
+  const limits = { connectTimeoutMs: 600_000, envelopeDeadlineMs: 600_000, closeGraceMs: 600_000 };
   const one = await startTestHost(1n, { limits });
   const two = await startTestHost(2n);
   onTestFinished(() => silent.close());
@@ -45,6 +45,7 @@ test("a moved peer is reached while a closing group still waits at its old addre
   staying.transport.setMembers(new Map([[2n, two.address]]));
   staying.transport.send([append(1n, 2n, 2n)]);
   await there.inbox.until(({ stepped }) => stepped.length === 1);
+  expect(there.inbox.stepped).toEqual([append(1n, 2n, 2n)]);
   await closing;
 });
 
