@@ -7,6 +7,8 @@ import { withPrivateLock } from "./private-lock.js";
 
 /** Each file has a folder of its own for the lock, because its neighbours may be the log or other such files. */
 const CLAIMS_ENDING = "-claims";
+/** It differs from that of the files which a node opens itself, because those have no such folder to refuse a second opener. */
+const LINK_ENDING = "-owner";
 
 /**
  * Opens an LMDB file so that no other opener can undo its commits. A second call is refused, in any process, until the result is closed
@@ -24,7 +26,7 @@ export async function openExclusively<Environment extends { close(): Promise<voi
   makeFolder(claims);
   const lock = await FolderLock.acquire(claims);
   try {
-    const environment = withPrivateLock(file, open);
+    const environment = withPrivateLock(file, open, LINK_ENDING);
     const close = environment.close.bind(environment);
     environment.close = () => close().finally(() => lock.release());
     return environment;

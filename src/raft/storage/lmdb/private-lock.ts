@@ -24,12 +24,17 @@ const MODE = 0o664;
  *
  * The caller must hold a `FolderLock` that covers the file, because a second caller would share its lock file.
  * @param open must open the path that it receives, as a file: `(path) => open({ path, noSubdir: true })`
+ * @param linkEnding names the link, and so the lock file
  */
-export function withPrivateLock<Environment>(file: string, open: (path: string) => Environment): Environment {
-  const link = file + LINK_ENDING;
+export function withPrivateLock<Environment>(
+  file: string,
+  open: (path: string) => Environment,
+  linkEnding: string = LINK_ENDING,
+): Environment {
+  const link = file + linkEnding;
   makeFolder(resolve(dirname(file)));
   appendFileSync(file, "", { mode: MODE });
-  allocateLock(file);
+  allocateLock(link + SHARED_LOCK_ENDING, file + SHARED_LOCK_ENDING);
   // A crash may have left a hard link to a file that was replaced since.
   rmSync(link, { force: true });
   const isLinked = tryToLink(file, link);
@@ -52,8 +57,7 @@ export function companionsOf(file: string): string[] {
 }
 
 /** LMDB maps its lock file without allocating it, which crashes the process on a full disk. The file is kept for the next start. */
-function allocateLock(file: string): void {
-  const lock = privateLockOf(file);
+function allocateLock(lock: string, sharedLock: string): void {
   const bytes = statSync(lock, { throwIfNoEntry: false })?.size ?? 0;
   if (bytes >= LOCK_BYTES) return;
   try {
@@ -61,7 +65,7 @@ function allocateLock(file: string): void {
   } catch (error) {
     if (!hasCode(error, "ENOSPC", "EDQUOT")) throw error;
     // Renaming the shared lock file would reuse its space too, but another opener may still have it mapped.
-    tryToRemove(file + SHARED_LOCK_ENDING);
+    tryToRemove(sharedLock);
     writeFileSync(lock, Buffer.alloc(LEAST_LOCK_BYTES), { mode: MODE });
   }
 }

@@ -2,7 +2,15 @@
 
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import fs, { copyFileSync, existsSync, linkSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import fs, {
+  copyFileSync,
+  existsSync,
+  linkSync,
+  readdirSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { open, type RootDatabase } from "lmdb";
@@ -165,6 +173,18 @@ describe("openExclusively", () => {
     await expect(openExclusively(file, openRoot)).rejects.toMatchObject({ code: "locked" });
     await first.close();
     expect([...(await openExclusively(file, openRoot)).getKeys()]).toEqual(["a"]);
+  });
+
+  test("shares no lock file with a node that has the file open as its own", async () => {
+    const file = join(temporaryFolder(), "raft.mdb");
+    const locks: string[] = [];
+    const noteLock = (path: string): RootDatabase<string, string> => {
+      locks.push(`${path}-lock`);
+      return openRoot(path);
+    };
+    await withPrivateLock(file, noteLock).close();
+    await openExclusively(file, noteLock);
+    expect(new Set(locks.map((lock) => statSync(lock).ino)).size).toBe(2);
   });
 
   test("opens several files of one folder", async () => {
