@@ -74,8 +74,10 @@ test("write and read take the whole context of a task or a program as their opti
     ...["signer", "aligns", "deviceFingerprint", "sequential", "potential", "timeoutMs", "key", "requestId"],
   ];
   const own = { ...Object.fromEntries(names.map((name) => [name, 1])), afterIndex: undefined };
-  for (const context of [task, own]) await node.write("a", context);
-  for (const context of [task, own]) expect(await node.read(({ list }) => list, context)).toEqual(["a", "a"]);
+  const contexts = [task, own, { signal: new AbortController().signal, requestId: "a" }];
+  for (const context of contexts) await node.write("a", context);
+  for (const context of contexts)
+    expect(await node.read(({ list }) => list, context)).toEqual(["a", "a", "a"]);
 });
 
 test("a retry that overwrites its large result does not change that of another", async () => {
