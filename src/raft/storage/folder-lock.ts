@@ -7,7 +7,7 @@ import { closeSync, openSync, symlinkSync, unlinkSync } from "node:fs";
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { createConnection, createServer, type Server, type Socket } from "node:net";
 import { tmpdir } from "node:os";
-import { basename, dirname, join, resolve } from "node:path";
+import { basename, dirname, join, resolve, sep } from "node:path";
 import { hasCode } from "../../util/thrown.js";
 import { OWN_FOLDER_REMEDY, StorageFault } from "./storage-fault.js";
 
@@ -20,6 +20,12 @@ const CLAIM_NAME = /^lock-\d+-[0-9a-f]{12}(\.pid)?$/;
 const MAX_SOCKET_PATH_BYTES = 100;
 const CONNECT_TIMEOUT_MS = 5_000;
 const REFUSALS = ["ECONNREFUSED", "ENOENT", "ENOTSOCK"];
+
+/** The state of a group is in `groups/ID/NAME` below the data folder. */
+const STATE_DEPTH = 3;
+
+/** The folders that this process has locked, each with a final separator. */
+const ownFolders = new Map<FolderLock, string>();
 
 /** How a claim is held. Without sockets and named pipes, a file relies on process ids, which other containers cannot see. */
 export type LockKind = "socket" | "file";
@@ -53,6 +59,7 @@ export class FolderLock {
       }
       // Another process deleted this claim as stale before its socket was listening.
       if (!found) throw locked(dir, `${PREFIX}unknown`);
+      ownFolders.set(lock, resolve(dir) + sep);
       return lock;
     } catch (error) {
       await lock.release();
@@ -90,6 +97,7 @@ export class FolderLock {
 
   async #release(): Promise<void> {
     const server = this.#server;
+    ownFolders.delete(this);
     for (const connection of this.#connections) connection.destroy();
     if (server !== undefined) await new Promise<void>((settle) => server.close(() => settle()));
     await rm(this.#file, { force: true });
@@ -107,6 +115,21 @@ export async function findHolder(dir: string): Promise<{ claim: string; pid: num
     }
   }
   return undefined;
+}
+
+/**
+ * Refuses the folder of a state while another process runs its node. A second opener would share that node's LMDB lock file.
+ * @throws StorageFault `locked`
+ */
+export async function requireNoOtherNode(stateDir: string): Promise<void> {
+  let dir = resolve(stateDir);
+  if (ownFolders.values().some((own) => dir.startsWith(own))) return;
+  for (let depth = 0; depth < STATE_DEPTH; depth += 1) {
+    dir = dirname(dir);
+    // A folder that cannot be listed is not a data folder of this user.
+    const holder = await findHolder(dir).catch(() => undefined);
+    if (holder !== undefined && holder.pid !== process.pid) throw locked(dir, holder.claim);
+  }
 }
 
 /** Connects to the process that has made a claim. Returns undefined if it cannot be reached. The caller must close the socket. */

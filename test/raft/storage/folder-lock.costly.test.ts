@@ -9,7 +9,9 @@ import { createConnection, Server, Socket } from "node:net";
 import { join } from "node:path";
 import { Worker } from "node:worker_threads";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { LmdbRecordStore } from "../../../src/database/state/lmdb-record-store.js";
 import { FolderLock, findHolder, type LockKind } from "../../../src/raft/storage/folder-lock.js";
+import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { replace, systemError } from "../../cli/surroundings.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
@@ -26,6 +28,23 @@ const HOLDER = `
   setInterval(() => {}, 1000);
   process.send("locked");
 `;
+
+test.each([
+  { state: "store", path: "kv", open: (dir: string) => KvStateMachine.open({ dir }) },
+  { state: "database", path: "groups/7/machine", open: (dir: string) => LmdbRecordStore.open(dir) },
+])(
+  "the $state of a node in another process cannot be opened until that has ended",
+  async ({ path, open }) => {
+    const dataDir = temporaryFolder();
+    const openAndClose = async (): Promise<void> => (await open(join(dataDir, path))).close();
+    await openAndClose();
+    const holder = await hold(dataDir, "socket");
+    const refusal = { code: "locked", message: expect.stringContaining(`process ${holder.pid}`) };
+    await expect(openAndClose()).rejects.toMatchObject(refusal);
+    await holder.kill();
+    await openAndClose();
+  },
+);
 
 describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
   test("refuses a second holder in the same process until it is released", async () => {
