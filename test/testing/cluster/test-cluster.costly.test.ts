@@ -55,6 +55,17 @@ test("a client of a node's transport gets the error that a real node gives", asy
   expect(errorDetail(error)).toMatchObject({ reason: "tooLarge", outcome: ErrorDetail_Outcome.NOT_APPLIED });
 });
 
+test("a node's transport logs the exception that its client sees as an internal error", async () => {
+  const warn = vi.fn();
+  await using cluster = await testCluster({ machine: list, logger: { ...SILENT, warn } });
+  const error = new Error("a bug");
+  const transport = (await cluster.leader()).transport((router) =>
+    router.service(RaftClientService, { write: () => Promise.reject(error) }),
+  );
+  await expect(createClient(RaftClientService, transport).write({})).rejects.toThrow("internal error");
+  expect(warn).toHaveBeenCalledWith(expect.objectContaining({ error }), expect.any(String));
+});
+
 class CheckedList extends List {
   readonly refused: string = "poison";
 
