@@ -63,8 +63,8 @@ export class OpenState {
     db.exec(
       `${SHRINKABLE}; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; BEGIN; ${OWN_TABLES}; COMMIT`,
     );
-    requireSameMigrations(db, options.migrations);
     undoUnfinishedMigration(db);
+    requireSameMigrations(db, options.migrations);
     return new OpenState(file, options);
   }
 

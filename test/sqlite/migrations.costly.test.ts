@@ -33,10 +33,11 @@ test("a new cluster can be read before its first write, and runs its first migra
 
 test("a node that has failed at the first command equals one that has never seen it, once that is skipped", async () => {
   const migrations = [
-    `${RICH}; CREATE VIEW names AS SELECT name FROM t; INSERT INTO t (name) VALUES ('default')`,
+    `${RICH}; CREATE VIEW names AS SELECT name FROM t; INSERT INTO t (name) VALUES ('default');
+     CREATE TABLE notes_content (text); CREATE VIRTUAL TABLE notes USING fts5(text, content = notes_content)`,
   ];
   const dir = temporaryFolder();
-  const failed = open(migrations, dir);
+  const failed = open([`${migrations[0]}; CREATE TABLE mistaken (id)`], dir);
   await failed.apply([], 1n);
   await expect(applyOn(failed, command("SELECT * FROM missing"))).rejects.toThrow("no such table");
   await failed.close();

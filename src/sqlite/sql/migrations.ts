@@ -68,8 +68,13 @@ export function undoUnfinishedMigration(db: DatabaseSync): void {
   db.exec("PRAGMA foreign_keys = OFF; BEGIN IMMEDIATE; DELETE FROM raft_migrations");
   for (const { name } of db.prepare("SELECT name FROM sqlite_schema WHERE type = 'view'").all())
     db.exec(`DROP VIEW ${quoted(String(name))}`);
-  // SQLite does not let this table be dropped, but deletes the row of each table that is.
-  for (const { name } of tablesOf(db)) if (name !== "sqlite_sequence") db.exec(`DROP TABLE ${quoted(name)}`);
+  // SQLite protects a table of the program that is named like an inner one of a virtual table.
+  db.enableDefensive(false);
+  for (const { name, isVirtual } of tablesOf(db)) if (isVirtual) db.exec(`DROP TABLE ${quoted(name)}`);
+  for (const { name } of db
+    .prepare("SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*'")
+    .all())
+    if (!IS_OWN_TABLE.test(String(name))) db.exec(`DROP TABLE ${quoted(String(name))}`);
   db.exec("COMMIT");
 }
 
