@@ -74,10 +74,15 @@ test("write and read take the whole context of a task or a program as their opti
     ...["signer", "aligns", "deviceFingerprint", "sequential", "potential", "timeoutMs", "key", "requestId"],
   ];
   const own = { ...Object.fromEntries(names.map((name) => [name, 1])), afterIndex: undefined };
-  const contexts = [task, own, { signal: new AbortController().signal, requestId: "a" }];
+  const contexts = [
+    task,
+    own,
+    { signal: new AbortController().signal, requestId: "a" },
+    Object.assign(Object.create({ user: "b" }), { requestId: "a" }),
+  ];
   for (const context of contexts) await node.write("a", context);
   for (const context of contexts)
-    expect(await node.read(({ list }) => list, context)).toEqual(["a", "a", "a"]);
+    expect(await node.read(({ list }) => list, context)).toEqual(["a", "a", "a", "a"]);
 });
 
 test("a retry that overwrites its large result does not change that of another", async () => {
