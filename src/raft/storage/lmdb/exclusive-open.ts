@@ -1,5 +1,6 @@
 // Opens the LMDB file of a user's state machine. A script can load that class too, so the lock of the node's folder protects nothing.
 
+import { existsSync, realpathSync } from "node:fs";
 import { resolve } from "node:path";
 import { FolderLock } from "../folder-lock.js";
 import { makeFolder } from "../storage-files.js";
@@ -15,18 +16,20 @@ const LINK_ENDING = "-owner";
  * or its process has ended. Other programs may still open the file with plain lmdb and `readOnly`, but its pages can change while they
  * read. The file and its folder are created if they do not exist.
  *
- * @param open must open the path that it receives, as a file: `(path) => open({ path, noSubdir: true })`
+ * @param open must open the path that it receives synchronously, as a file: `(path) => open({ path, noSubdir: true })`
  * @throws StorageFault `locked`
  */
 export async function openExclusively<Environment extends { close(): Promise<void> }>(
   file: string,
   open: (path: string) => Environment,
 ): Promise<Environment> {
-  const claims = resolve(file + CLAIMS_ENDING);
+  // A link to the file must lead to the same lock.
+  const real = existsSync(file) ? realpathSync(file) : resolve(file);
+  const claims = real + CLAIMS_ENDING;
   makeFolder(claims);
   const lock = await FolderLock.acquire(claims);
   try {
-    const environment = withPrivateLock(file, open, LINK_ENDING);
+    const environment = withPrivateLock(real, open, LINK_ENDING);
     const close = environment.close.bind(environment);
     environment.close = () => close().finally(() => lock.release());
     return environment;

@@ -170,7 +170,9 @@ describe("openExclusively", () => {
     await expect(openExclusively(file, refuse)).rejects.toThrow("EPERM");
     const first = await openExclusively(file, openRoot);
     await first.put("a", "");
-    await expect(openExclusively(file, openRoot)).rejects.toMatchObject({ code: "locked" });
+    symlinkSync(file, `${file}.link`);
+    for (const path of [file, `${file}.link`])
+      await expect(openExclusively(path, openRoot)).rejects.toMatchObject({ code: "locked" });
     await first.close();
     expect([...(await openExclusively(file, openRoot)).getKeys()]).toEqual(["a"]);
   });
