@@ -88,7 +88,7 @@ export class Writer {
 
   /** The number of pages in the write-ahead log. */
   get loggedPages(): number {
-    return Number(this.#own.logSize.get()?.["log"]);
+    return Number(this.#own.logSize()?.["log"]);
   }
 
   /** Returns one result for each job. They are the same as if each job were a transaction of its own. */
@@ -118,16 +118,16 @@ export class Writer {
     const { begin, storePosition, rollback } = this.#own;
     let results: Uint8Array[];
     try {
-      begin.run();
+      begin();
       results = jobs.map((job) => {
         // This also resets last_insert_rowid() and changes(), which a restarted node would not remember.
-        storePosition.run(job.index, format);
+        storePosition(job.index, format);
         return this.#run(job);
       });
-      if (jobs.at(-1)?.index !== upTo) storePosition.run(upTo, format);
+      if (jobs.at(-1)?.index !== upTo) storePosition(upTo, format);
       this.#commit();
     } finally {
-      if (this.#db.isTransaction) rollback.run();
+      if (this.#db.isTransaction) rollback();
     }
     this.committed(upTo, format);
     return results;
@@ -135,7 +135,7 @@ export class Writer {
 
   #commit(): void {
     try {
-      this.#own.commit.run();
+      this.#own.commit();
     } catch (cause) {
       throw hasResultCode(cause, "CONSTRAINT") ? new TransactionLost(messageOf(cause), { cause }) : cause;
     }
@@ -143,10 +143,10 @@ export class Writer {
 
   #run(job: Job): Uint8Array {
     const { savepoint, undo, release } = this.#own;
-    savepoint.run();
+    savepoint();
     const outcome = this.#callHandler(job);
-    if (outcome instanceof Rejection) undo.run();
-    release.run();
+    if (outcome instanceof Rejection) undo();
+    release();
     return outcome instanceof Rejection ? encodeRejection(outcome) : encodeResult(outcome);
   }
 
@@ -192,8 +192,11 @@ export class Writer {
 }
 
 function prepareOwnStatements(db: DatabaseSync) {
-  // Without bigints, `run` throws if the last rowid of a command is above 2^53.
-  const prepare = (sql: string): StatementSync => db.prepare(sql, { readBigInts: true });
+  const prepare = (sql: string): StatementSync["get"] => {
+    const statement = db.prepare(sql);
+    // `run` would build an object with the last rowid, which costs about as much as a savepoint, and throws above 2^53.
+    return statement.get.bind(statement);
+  };
   return {
     begin: prepare("BEGIN IMMEDIATE"),
     commit: prepare("COMMIT"),
