@@ -126,20 +126,35 @@ describe.runIf(hasBrowser)("the keys page", () => {
     // A node that shuts down ends its streams without an error.
     const ended = { contentType: "application/connect+proto", body: Buffer.from("\x02\0\0\0\x02{}") };
     await page.route("**/*KvService/Watch", (route) => route.fulfill(ended), { times: 1 });
+    let watches = 0;
+    page.on("request", (request) => {
+      if (request.url().endsWith("KvService/Watch")) watches += 1;
+    });
     await link(page, "Keys").click();
     await page.getByText("listening").waitFor();
     await client.set("a/b", "after that");
     await page.getByText("after that").waitFor();
+    await expect.poll(() => watches).toBeGreaterThan(1);
   });
 
   test("retries loading keys after a failed request", async () => {
     await client.set("one", "there again");
     const page = await open(url(1n, "cluster"));
-    for (const call of ["Range", "Get"])
-      await page.route(`**/*KvService/${call}`, (route) => route.abort(), { times: 1 });
+    const failed: string[] = [];
+    for (const call of ["Range", "Get"]) {
+      await page.route(
+        `**/*KvService/${call}`,
+        (route) => {
+          failed.push(call);
+          return route.abort();
+        },
+        { times: 1 },
+      );
+    }
     await link(page, "Keys").click();
     await link(page, "one").click();
     await page.locator("pre").getByText("there again").waitFor();
+    expect(failed).toEqual(["Range", "Get"]);
   });
 
   test("keeps unsaved edits while another key is viewed", async () => {
