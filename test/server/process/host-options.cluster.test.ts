@@ -89,7 +89,8 @@ test("a process knows from its folder whether it has group 0 before opening it",
 
 test("a silent process counts as lost after the configured election timeout", async () => {
   const every = vi.spyOn(systemClock, "every");
-  const electionTimeoutMs = 40_000_000;
+  // A multiple of 100 ms would run on the shared timer.
+  const electionTimeoutMs = 40_000_100;
   const { groups } = await start(undefined, {}, undefined, { electionTimeoutMs });
   await groups.open(7n, begin());
   // Each process is pinged four times per timeout.
