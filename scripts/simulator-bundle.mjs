@@ -49,6 +49,7 @@ const SIMULATED = [
     [part, "node:crypto", "client/environment.ts"],
   ]),
   ["src/store/kv/", "src/raft/storage/storage-files.ts", "disk/files.ts"],
+  ["src/store/kv/", "src/raft/storage/folder-lock.ts", "disk/files.ts"],
   ["src/store/kv/", "node:fs/promises", "disk/files.ts"],
   ["src/store/kv/", "node:fs", "disk/files.ts"],
   ["src/store/kv/", "node:crypto", "seeded-crypto.ts"],
