@@ -50,7 +50,7 @@ const BUGS: readonly Bug[] = [
   {
     name: "empty entry skipped after an early return",
     why: "the node takes the state for further than it is",
-    breaks: "the node is never ahead of its state",
+    breaks: "evaluate follows all entries of earlier terms",
     find: "reached >= lastOf(batch).index ? batch : batch.filter(",
     replace: "reached + 1n >= lastOf(batch).index && lastOf(batch).data.length === 0 ? batch : batch.filter(",
   },
