@@ -17,6 +17,7 @@ import { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import { copyState, standalone } from "../database/support.js";
 import { MEMBERS, openLog } from "../raft/storage/support.js";
 import { beforeFileOperations } from "../support/failing-files.js";
+import { storedFiles } from "../support/stored-files.js";
 import { inFolder, temporaryFolder } from "../support/temporary-folder.js";
 import { imposeWindowsRules } from "../support/windows-rules.js";
 import { embed, SELF } from "./host/host.js";
@@ -123,7 +124,7 @@ describe("under the rules of Windows", () => {
     const store = await KvStateMachine.open({ dir });
     onTestFinished(() => store.close());
     await copyState(store, store);
-    expect(readdirSync(dir)).toEqual(["state.mdb", "state.mdb-writer-lock"]);
+    expect(storedFiles(dir)).toEqual(["state.mdb", "state.mdb-writer-lock"]);
   });
 });
 

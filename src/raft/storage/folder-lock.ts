@@ -7,25 +7,21 @@ import { closeSync, openSync, symlinkSync, unlinkSync } from "node:fs";
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { createConnection, createServer, type Server, type Socket } from "node:net";
 import { tmpdir } from "node:os";
-import { basename, dirname, join, resolve, sep } from "node:path";
+import { basename, dirname, join, resolve } from "node:path";
 import { hasCode } from "../../util/thrown.js";
 import { OWN_FOLDER_REMEDY, StorageFault } from "./storage-fault.js";
 
 const PREFIX = "lock-";
 /** Suffix of a claim that is a regular file instead of a socket. */
 const FILE_ENDING = ".pid";
+/** Marks the claim of a state, which may share its folder with the log. */
+const STATE_MARK = "-state";
 /** Strict on purpose: stale claims are deleted, and the user may have named the wrong folder. */
-const CLAIM_NAME = /^lock-\d+-[0-9a-f]{12}(\.pid)?$/;
+const CLAIM_NAME = /^lock-\d+-[0-9a-f]{12}(-state)?(\.pid)?$/;
 /** Longer paths do not fit into a socket address. The smallest limit on any system is 103 bytes. */
 const MAX_SOCKET_PATH_BYTES = 100;
 const CONNECT_TIMEOUT_MS = 5_000;
 const REFUSALS = ["ECONNREFUSED", "ENOENT", "ENOTSOCK"];
-
-/** The state of a group is in `groups/ID/NAME` below the data folder. */
-const STATE_DEPTH = 3;
-
-/** The folders that this process has locked, each with a final separator. */
-const ownFolders = new Map<FolderLock, string>();
 
 /** How a claim is held. Without sockets and named pipes, a file relies on process ids, which other containers cannot see. */
 export type LockKind = "socket" | "file";
@@ -46,20 +42,31 @@ export class FolderLock {
    * processes succeeds, and removing a stale claim never removes a live one.
    * @throws StorageFault `locked`
    */
-  static async acquire(dir: string, kind: LockKind = defaultKind()): Promise<FolderLock> {
-    const lock = await FolderLock.#claim(dir, kind);
+  static acquire(dir: string, kind: LockKind = defaultKind()): Promise<FolderLock> {
+    return FolderLock.#acquire(dir, kind, "");
+  }
+
+  /**
+   * Locks the state in `dir`, because a second opener would share its LMDB lock file. Only other such calls are refused.
+   * @throws StorageFault `locked`
+   */
+  static acquireState(dir: string): Promise<FolderLock> {
+    return FolderLock.#acquire(dir, defaultKind(), STATE_MARK);
+  }
+
+  static async #acquire(dir: string, kind: LockKind, mark: string): Promise<FolderLock> {
+    const lock = await FolderLock.#claim(dir, kind, mark);
     try {
       let found = false;
       for (const name of await readdir(dir)) {
         const file = join(dir, name);
-        if (!isClaim(name)) continue;
+        if (markOf(name) !== mark) continue;
         if (file === lock.#file) found = true;
         else if (await isAlive(file)) throw locked(dir, name);
         else await rm(file, { force: true });
       }
       // Another process deleted this claim as stale before its socket was listening.
       if (!found) throw locked(dir, `${PREFIX}unknown`);
-      ownFolders.set(lock, resolve(dir) + sep);
       return lock;
     } catch (error) {
       await lock.release();
@@ -67,8 +74,8 @@ export class FolderLock {
     }
   }
 
-  static async #claim(dir: string, kind: LockKind): Promise<FolderLock> {
-    const file = join(dir, `${PREFIX}${process.pid}-${randomBytes(6).toString("hex")}`);
+  static async #claim(dir: string, kind: LockKind, mark: string): Promise<FolderLock> {
+    const file = join(dir, `${PREFIX}${process.pid}-${randomBytes(6).toString("hex")}${mark}`);
     const server = kind === "socket" ? await listen(file) : undefined;
     if (server !== undefined) return new FolderLock(file, server);
     const claim = file + FILE_ENDING;
@@ -97,7 +104,6 @@ export class FolderLock {
 
   async #release(): Promise<void> {
     const server = this.#server;
-    ownFolders.delete(this);
     for (const connection of this.#connections) connection.destroy();
     if (server !== undefined) await new Promise<void>((settle) => server.close(() => settle()));
     await rm(this.#file, { force: true });
@@ -110,26 +116,11 @@ export class FolderLock {
  */
 export async function findHolder(dir: string): Promise<{ claim: string; pid: number } | undefined> {
   for (const name of await readdir(dir)) {
-    if (isClaim(name) && (await isAlive(join(dir, name)))) {
+    if (markOf(name) === "" && (await isAlive(join(dir, name)))) {
       return { claim: name, pid: Number(name.split("-")[1]) };
     }
   }
   return undefined;
-}
-
-/**
- * Refuses the folder of a state while another process runs its node. A second opener would share that node's LMDB lock file.
- * @throws StorageFault `locked`
- */
-export async function requireNoOtherNode(stateDir: string): Promise<void> {
-  let dir = resolve(stateDir);
-  if (ownFolders.values().some((own) => dir.startsWith(own))) return;
-  for (let depth = 0; depth < STATE_DEPTH; depth += 1) {
-    dir = dirname(dir);
-    // A folder that cannot be listed is not a data folder of this user.
-    const holder = await findHolder(dir).catch(() => undefined);
-    if (holder !== undefined && holder.pid !== process.pid) throw locked(dir, holder.claim);
-  }
 }
 
 /** Connects to the process that has made a claim. Returns undefined if it cannot be reached. The caller must close the socket. */
@@ -142,6 +133,12 @@ export async function connectToHolder(claim: string): Promise<Socket | undefined
 
 export function isClaim(name: string): boolean {
   return CLAIM_NAME.test(name);
+}
+
+/** Returns undefined if the name is not that of a claim. */
+function markOf(name: string): string | undefined {
+  const [claim, mark = ""] = CLAIM_NAME.exec(name) ?? [];
+  return claim === undefined ? undefined : mark;
 }
 
 function defaultKind(): LockKind {

@@ -22,6 +22,7 @@ import { SILENT } from "../../../src/raft/runtime/options.js";
 import { rowChecksum } from "../../../src/raft/storage/state/row-checksum.js";
 import type { Logger } from "../../../src/util/logger.js";
 import { propertyRuns } from "../../support/property.js";
+import { storedFiles } from "../../support/stored-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { applyEntry, copyState, inChunks, snapshotOf, standalone } from "../support.js";
 
@@ -555,7 +556,7 @@ test.each([
     await expect(stateMachine.restore(9n, inChunks(truncated))).rejects.toThrow("truncated");
     await expect(copyState(inMemory.stateMachine, stateMachine)).rejects.toThrow(asTables);
     await expect(copyState(stateMachine, inMemory.stateMachine)).rejects.toThrow(asMemory);
-    expect({ names: await queries.names(""), files: readdirSync(dir) }).toEqual({
+    expect({ names: await queries.names(""), files: storedFiles(dir) }).toEqual({
       names: ["kept"],
       files: ["machine.mdb", "machine.mdb-writer-lock", "program.json"],
     });

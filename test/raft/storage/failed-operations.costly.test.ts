@@ -15,6 +15,7 @@ import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-file
 import { makeFolderDurable } from "../../../src/raft/storage/storage-files.js";
 import { beforeFileOperations, failEachFileOperation } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
+import { storedFiles } from "../../support/stored-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import {
   contents,
@@ -59,11 +60,7 @@ function openIn(dir: string): string[] {
 const LOG_FILES = ["raft.mdb", "raft.mdb-writer-lock"];
 
 function requireNothingElse(dir: string): void {
-  expect(
-    readdirSync(dir)
-      .filter((name) => !name.startsWith("lock-"))
-      .toSorted(),
-  ).toEqual(LOG_FILES);
+  expect(storedFiles(dir)).toEqual(LOG_FILES);
 }
 
 function inodesIn(dir: string): readonly number[] {

@@ -4,13 +4,13 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync, rmSync } from "node:fs";
-import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, symlink, writeFile } from "node:fs/promises";
 import { createConnection, Server, Socket } from "node:net";
 import { join } from "node:path";
 import { Worker } from "node:worker_threads";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { LmdbRecordStore } from "../../../src/database/state/lmdb-record-store.js";
-import { FolderLock, findHolder, type LockKind } from "../../../src/raft/storage/folder-lock.js";
+import { FolderLock, findHolder, isClaim, type LockKind } from "../../../src/raft/storage/folder-lock.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { replace, systemError } from "../../cli/surroundings.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
@@ -29,22 +29,46 @@ const HOLDER = `
   process.send("locked");
 `;
 
-test.each([
-  { state: "store", path: "kv", open: (dir: string) => KvStateMachine.open({ dir }) },
-  { state: "database", path: "groups/7/machine", open: (dir: string) => LmdbRecordStore.open(dir) },
-])(
-  "the $state of a node in another process cannot be opened until that has ended",
-  async ({ path, open }) => {
-    const dataDir = temporaryFolder();
-    const openAndClose = async (): Promise<void> => (await open(join(dataDir, path))).close();
-    await openAndClose();
-    const holder = await hold(dataDir, "socket");
-    const refusal = { code: "locked", message: expect.stringContaining(`process ${holder.pid}`) };
-    await expect(openAndClose()).rejects.toMatchObject(refusal);
-    await holder.kill();
-    await openAndClose();
-  },
-);
+describe.each([
+  { state: "the store", open: (dir: string) => KvStateMachine.open({ dir }) },
+  { state: "a database", open: (dir: string) => LmdbRecordStore.open(dir) },
+])("the state of $state", ({ open }) => {
+  test("cannot be opened again until it is closed, also through a link", async () => {
+    const [dir, link] = [temporaryFolder(), join(temporaryFolder(), "link")];
+    await symlink(dir, link, "junction");
+    const first = await open(dir);
+    for (const path of [dir, link]) await expect(open(path)).rejects.toMatchObject({ code: "locked" });
+    await first.close();
+    await (await open(link)).close();
+    expect((await readdir(dir)).filter(isClaim)).toEqual([]);
+  });
+
+  test("can share its folder with a log", async () => {
+    const dir = temporaryFolder();
+    const state = await open(dir);
+    onTestFinished(() => state.close());
+    expect(await findHolder(dir)).toBeUndefined();
+    await (await FolderLock.acquire(dir)).release();
+    await expect(open(dir)).rejects.toMatchObject({ code: "locked" });
+  });
+
+  test("is not left locked by an attempt that has failed", async () => {
+    const dir = temporaryFolder();
+    for (const name of ["state.mdb", "machine.mdb"]) await writeFile(join(dir, name), "damaged");
+    await expect(open(dir)).rejects.toThrow(dir);
+    expect((await readdir(dir)).filter(isClaim)).toEqual([]);
+  });
+});
+
+test("the state of a database stays locked after its file was replaced", async () => {
+  const dir = temporaryFolder();
+  const former = await LmdbRecordStore.open(dir);
+  const rebuilt = await former.rebuild(1n, (async function* () {})());
+  await former.close();
+  await expect(LmdbRecordStore.open(dir)).rejects.toMatchObject({ code: "locked" });
+  await rebuilt.close();
+  await (await LmdbRecordStore.open(dir)).close();
+});
 
 describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
   test("refuses a second holder in the same process until it is released", async () => {

@@ -2,7 +2,7 @@
 
 import { createHash } from "node:crypto";
 import { cpSync, readdirSync, readFileSync, statSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import {
@@ -16,6 +16,7 @@ import {
 import { encodeEnableVersion, encodeMigration } from "../../../../src/database/ledger/entry-format.js";
 import { encodeValue } from "../../../../src/database/protocol/values/plain-data.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
+import { isClaim } from "../../../../src/raft/storage/folder-lock.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../../../src/testing.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { applyEntry, copyState, standalone } from "../../support.js";
@@ -390,7 +391,7 @@ test("between any two slices, readers see a whole state, and a crash leaves one"
     const digest = digestOf(root);
     if (crashes.has(digest)) return;
     const copy = temporaryFolder();
-    cpSync(root, copy, { recursive: true });
+    cpSync(root, copy, { recursive: true, filter: (path) => !isClaim(basename(path)) });
     crashes.set(digest, copy);
   };
   const stateMachine: TypedStateMachine = await openMachine(rescaled(), {

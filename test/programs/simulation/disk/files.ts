@@ -54,5 +54,7 @@ export async function rm(path: string): Promise<void> {
 }
 export const LOG_FILE = "raft.mdb";
 
-/** The real check lists real folders, which would take a time that the seed does not determine. */
-export async function requireNoOtherNode(): Promise<void> {}
+/** The real lock is a socket in a real folder. */
+export const FolderLock = {
+  acquireState: async (): Promise<{ release(): Promise<void> }> => ({ release: async () => {} }),
+};

@@ -1,6 +1,5 @@
 // The steps of file compaction: how much each copies, how long writers wait, and stopping at any step.
 
-import { readdirSync } from "node:fs";
 import fileSystem from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
@@ -10,6 +9,7 @@ import { KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
 import { KvFileCompaction } from "../../../../src/store/kv/disk/kv-file-compaction.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
 import { openFiles } from "../../../support/open-files.js";
+import { storedFiles } from "../../../support/stored-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { recordRows } from "../support.js";
 
@@ -77,7 +77,7 @@ test("concurrent calls share one copy, which keeps the state and closes the old 
   expect({ doneForFirst, doneForSecond }).toEqual({ doneForFirst: true, doneForSecond: true });
   expect(creating).toHaveBeenCalledOnce();
   expect([store().readState(), store().path]).toEqual([state, join(dir, "state.mdb")]);
-  expect([readdirSync(dir).sort(), openFiles(dir).length]).toEqual([FILES, open]);
+  expect([storedFiles(dir), openFiles(dir).length]).toEqual([FILES, open]);
 });
 
 test("a small file is not compacted, however much of it is free", async () => {
@@ -139,8 +139,7 @@ test.each([
   let left: Promise<unknown> | undefined;
   hooks.beforeStep = async () => {
     if (steps.length === 1) await change(keysOf(1_001), 1);
-    if (steps.length === nth)
-      left = compaction.stop().then(() => [readdirSync(dir).sort(), openFiles(dir).length]);
+    if (steps.length === nth) left = compaction.stop().then(() => [storedFiles(dir), openFiles(dir).length]);
   };
   expect(await compaction.run()).toBe(false);
   expect(await left).toEqual([FILES, open]);

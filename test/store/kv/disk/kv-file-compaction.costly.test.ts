@@ -1,6 +1,6 @@
 // Repeated file compaction keeps all metadata, and a failed compaction blocks nothing.
 
-import { readdirSync, statSync, writeFileSync } from "node:fs";
+import { statSync, writeFileSync } from "node:fs";
 import fileSystem from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { basename, join } from "node:path";
@@ -20,6 +20,7 @@ import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { RecordingLogger } from "../../../raft/transport/support/doubles.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
+import { storedFiles } from "../../../support/stored-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { authCommand, inChunks, snapshotBytes, watchableEvents } from "../support.js";
 
@@ -261,7 +262,7 @@ test("opening a store removes the leftovers of an interrupted compaction", async
   for (const name of ["compacted-7.mdb", "compacted-7.mdb-lock"])
     writeFileSync(join(dir, name), "partial file");
   await openMachine(dir);
-  expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-writer-lock"]);
+  expect(storedFiles(dir)).toEqual(["state.mdb", "state.mdb-writer-lock"]);
 });
 
 test.skipIf(process.platform === "win32")(
@@ -319,7 +320,7 @@ test.each(Object.entries(FAILURES))(
     const [first, second] = stores;
     expect(first?.machine.fileBytes).toBe(before[0]);
     expect(second?.machine.fileBytes).toBeLessThan(before[1] ?? 0);
-    expect(readdirSync(first?.dir ?? "").sort()).toEqual(["state.mdb", "state.mdb-writer-lock"]);
+    expect(storedFiles(first?.dir ?? "")).toEqual(["state.mdb", "state.mdb-writer-lock"]);
     await first?.apply(encodeSet("a", Buffer.from("1")));
     await first?.machine.compactFile();
     expect(first?.machine.fileBytes).toBeLessThan(before[0] ?? 0);

@@ -19,6 +19,7 @@ import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { collectGarbage } from "../../../support/garbage.js";
 import { mappedBytes } from "../../../support/mapped-memory.js";
 import { openFiles } from "../../../support/open-files.js";
+import { storedFiles } from "../../../support/stored-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { openMachine } from "../open-machine.js";
 import {
@@ -166,7 +167,7 @@ test("restoring or closing during compaction keeps the state and leaves no files
   expect((await snapshotBytes(machine)).equals(body)).toBe(true);
   const second = machine.compactFile();
   await Promise.all([second, machine.close()]);
-  expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-writer-lock"]);
+  expect(storedFiles(dir)).toEqual(["state.mdb", "state.mdb-writer-lock"]);
   const { machine: again } = await openMachine({ dir });
   expect((await snapshotBytes(again)).equals(body)).toBe(true);
 });
@@ -412,7 +413,7 @@ describe("failed restores", () => {
     writeFileSync(join(dir, "incoming.mdb-lock"), "");
     const { machine: again } = await openMachine({ dir });
     expect(again.recordCount).toBe(5n);
-    expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-writer-lock"]);
+    expect(storedFiles(dir)).toEqual(["state.mdb", "state.mdb-writer-lock"]);
   });
 });
 
