@@ -30,6 +30,8 @@ export async function openExclusively<Environment extends { close(): Promise<voi
   const lock = await FolderLock.acquire(claims);
   try {
     const environment = withPrivateLock(real, open, LINK_ENDING);
+    if (environment instanceof Promise)
+      throw new TypeError("open must return the environment synchronously, not a promise");
     const close = environment.close.bind(environment);
     environment.close = () => close().finally(() => lock.release());
     return environment;
