@@ -95,7 +95,7 @@ describe("a restore", () => {
     listing.release?.();
     expect((await bodyOf(pinned)).includes("old")).toBe(true);
     await target.close();
-    expect(readdirSync(dir)).toHaveLength(1);
+    expect(readdirSync(dir).toSorted()).toEqual(["lock", expect.stringMatching(/^state-\d+\.db$/)]);
   });
 
   function plainDatabase(): Uint8Array {
@@ -137,11 +137,26 @@ describe("a restore", () => {
   });
 });
 
+test("a second machine is refused, and removes nothing, until the first is closed", async () => {
+  const dir = temporaryFolder();
+  const first = await withTopic("a", [TOPICS], dir);
+  const body = await bodyOf(await first.snapshot());
+  async function* withSecondOpener(): AsyncGenerator<Uint8Array> {
+    yield body.subarray(0, 100);
+    expect(() => open([TOPICS], dir)).toThrow(expect.objectContaining({ code: "locked" }));
+    yield body.subarray(100);
+  }
+  await first.restore(9n, withSecondOpener());
+  await first.close();
+  expect(() => open([`${TOPICS};`], dir)).toThrow(/migration/);
+  expect(namesIn(open([TOPICS], dir))).toEqual(["a"]);
+});
+
 describe("damage", () => {
   async function damagedMachine(): Promise<{ machine: Machine; failures: Error[] }> {
     const dir = temporaryFolder();
     await (await withTopic("marker", [TOPICS], dir)).close();
-    const file = join(dir, readdirSync(dir).join());
+    const file = join(dir, "state-1.db");
     writeFileSync(file, withGarbageAt("marker", readFileSync(file)));
     const machine = open([TOPICS], dir);
     const failures: Error[] = [];
@@ -248,7 +263,7 @@ test("a large state is compared from a copy, which is then removed", async () =>
   await applyOn(machine, command("DELETE FROM blobs"));
   expect((await listing).size).toBeGreaterThan(180);
   await machine.close();
-  expect(readdirSync(dir)).toHaveLength(1);
+  expect(readdirSync(dir).toSorted()).toEqual(["lock", expect.stringMatching(/^state-\d+\.db$/)]);
 });
 
 test("compactFile shrinks the files between commands, and renumbers no row", async () => {
