@@ -4,17 +4,21 @@ import type { DatabaseSync, SQLOutputValue } from "node:sqlite";
 import type { ContentRecord } from "../../raft/runtime/ports/state-machine.js";
 import { asBuffer } from "../../util/bytes.js";
 import { hasResultCode } from "./errors.js";
-import { quoted, type Table, tablesOf } from "./tables.js";
+import { lookalikesOf, quoted, type Table, tablesOf } from "./tables.js";
 
 /** Change it with the way in which the records are listed. */
 export const RECORD_FORMAT = "sqlite 1";
 
-const SCHEMA = `SELECT type, name, sql FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'
-  AND name NOT IN (SELECT name FROM pragma_table_list WHERE type = 'shadow')`;
+const SCHEMA = `SELECT type, name, sql, name IN (SELECT name FROM pragma_table_list WHERE type = 'shadow') AS shadow
+  FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'`;
 
 export function* recordsOf(db: DatabaseSync): Generator<ContentRecord> {
-  for (const { type, name, sql } of db.prepare(SCHEMA).all()) yield [`${type} ${name}`, String(sql)];
-  for (const table of tablesOf(db)) {
+  const lookalikes = lookalikesOf(db);
+  for (const { type, name, sql, shadow } of db.prepare(SCHEMA).all()) {
+    const isInner = shadow === 1 && !lookalikes.some((table) => table.name === name);
+    if (!isInner) yield [`${type} ${name}`, String(sql)];
+  }
+  for (const table of [...tablesOf(db), ...lookalikes]) {
     try {
       yield* rowsOf(db, table);
     } catch (error) {

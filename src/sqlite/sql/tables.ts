@@ -1,6 +1,7 @@
 // The tables of a state: our own two, those that differ between nodes, and those of the program.
 
-import type { DatabaseSync } from "node:sqlite";
+import { DatabaseSync } from "node:sqlite";
+import { hasResultCode } from "./errors.js";
 
 /** It spells RAFT, and marks a file as ours. */
 export const APPLICATION_ID = 0x52414654;
@@ -40,6 +41,34 @@ export function tablesOf(db: DatabaseSync): Table[] {
     .all()
     .map(({ name, type, wr }) => ({ name: String(name), isVirtual: type === "virtual", hasRowid: wr === 0 }))
     .filter(({ name }) => !IS_OWN_TABLE.test(name));
+}
+
+/**
+ * Lists the program's tables that `tablesOf` misses, because SQLite tells an inner table by its name alone. A full-text table may lack
+ * two of its own, and so leave their names to the program, as for its external content.
+ */
+export function lookalikesOf(db: DatabaseSync): Table[] {
+  const candidates = `SELECT list.name, list.wr, owner.sql FROM pragma_table_list AS list JOIN sqlite_schema AS owner
+    ON list.name COLLATE NOCASE IN (owner.name || '_content', owner.name || '_docsize')
+    WHERE list.schema = 'main' AND list.type = 'shadow' AND owner.type = 'table'`;
+  return db
+    .prepare(candidates)
+    .all()
+    .filter(({ name, sql }) => !mayCreate(String(sql), String(name)))
+    .map(({ name, wr }) => ({ name: String(name), isVirtual: false, hasRowid: wr === 0 }));
+}
+
+/** Whether the definition of a virtual table creates an inner table of this name. */
+function mayCreate(definition: string, name: string): boolean {
+  using db = new DatabaseSync(":memory:");
+  try {
+    db.exec(definition);
+  } catch (error) {
+    // FTS4 can take its columns from its external content, which this database lacks.
+    if (hasResultCode(error, "ERROR")) return !/_content$/i.test(name);
+    throw error;
+  }
+  return db.prepare("SELECT 1 FROM sqlite_schema WHERE name = ? COLLATE NOCASE").get(name) !== undefined;
 }
 
 /** Returns the first column of the first row. */
