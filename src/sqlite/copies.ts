@@ -3,10 +3,13 @@
 import { createReadStream } from "node:fs";
 import { backup } from "node:sqlite";
 import type { SnapshotSink } from "../raft/runtime/ports/snapshot-store.js";
-import type { StateContents, StateMachineSnapshot } from "../raft/runtime/ports/state-machine.js";
+import type {
+  ContentRecord,
+  StateContents,
+  StateMachineSnapshot,
+} from "../raft/runtime/ports/state-machine.js";
 import type { Activities } from "./activities.js";
 import type { OpenState, View } from "./open-state.js";
-import { openForReading } from "./sql/connect.js";
 import { RECORD_FORMAT, recordsOf } from "./sql/records.js";
 import { numberOf } from "./sql/tables.js";
 import { removeDatabase, type StateFiles } from "./state-files.js";
@@ -20,7 +23,7 @@ const MAX_VIEWED_PAGES = 4_000;
 const WAKE_UP_MS = 5;
 
 export class Copies {
-  readonly #views = new Set<View>();
+  readonly #releases = new Set<() => void>();
 
   constructor(
     private readonly files: StateFiles,
@@ -43,26 +46,48 @@ export class Copies {
     const view = this.#openView(state);
     if (numberOf(view.db, "PRAGMA page_count") <= MAX_VIEWED_PAGES)
       return { format: RECORD_FORMAT, records: recordsOf(view.db), release: view.close };
+    return this.#contentsOfCopy(state, view);
+  }
+
+  /** Ends the snapshots and listings that have not been released. No copy may be in flight. */
+  async close(): Promise<void> {
+    for (const release of this.#releases) release();
+    await this.activities.end();
+  }
+
+  /** A worker thread reads the copy, because any of its pages may have to come from the disk. */
+  #contentsOfCopy(state: OpenState, view: View): StateContents {
     const file = this.files.temporary();
-    const copy = this.activities.run(async () => {
+    const begun = this.activities.run(async () => {
       await this.#copy(state, view, file);
-      const db = openForReading(file);
-      return this.#track({ db, close: () => db.close() });
+      await bulkThread.run("beginListing", file);
     });
+    // A listing that is released at once is never read.
+    begun.catch(() => {});
     const remove = async (): Promise<void> => {
-      await copy.then(({ close }) => close()).catch(() => {});
+      await begun.then(() => bulkThread.run("endListing", file)).catch(() => {});
       await removeDatabase(file);
     };
+    const batches = this.#batchesOf(file, begun);
+    let records: Promise<ContentRecord[]> | undefined;
     return {
       format: RECORD_FORMAT,
-      records: copy.then(({ db }) => recordsOf(db)),
-      release: () => void this.activities.track(remove()),
+      batches,
+      get records(): Promise<ContentRecord[]> {
+        records ??= collect(batches);
+        return records;
+      },
+      release: this.#once(() => void this.activities.track(remove())),
     };
   }
 
-  /** No copy may be in flight. */
-  closeViews(): void {
-    for (const view of this.#views) view.close();
+  async *#batchesOf(file: string, begun: Promise<void>): AsyncGenerator<ContentRecord[]> {
+    await begun;
+    for (;;) {
+      const batch = await this.activities.run(() => bulkThread.run("continueListing", file));
+      if (batch.length === 0) return;
+      yield batch;
+    }
   }
 
   async #writeSnapshot(state: OpenState, view: View, sink: SnapshotSink): Promise<void> {
@@ -104,17 +129,22 @@ export class Copies {
   }
 
   #openView(state: OpenState): View {
-    return this.#track(state.openView());
+    const { db, close } = state.openView();
+    return { db, close: this.#once(close) };
   }
 
-  #track({ db, close }: View): View {
-    const view: View = {
-      db,
-      close: () => {
-        if (this.#views.delete(view)) close();
-      },
+  /** Returns a function that calls `release` only the first time. If nobody calls it, `close` does. */
+  #once(release: () => void): () => void {
+    const once = (): void => {
+      if (this.#releases.delete(once)) release();
     };
-    this.#views.add(view);
-    return view;
+    this.#releases.add(once);
+    return once;
   }
+}
+
+async function collect(batches: AsyncIterable<readonly ContentRecord[]>): Promise<ContentRecord[]> {
+  const records: ContentRecord[] = [];
+  for await (const batch of batches) records.push(...batch);
+  return records;
 }

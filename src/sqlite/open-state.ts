@@ -20,6 +20,11 @@ import { bulkThread, quickThread } from "./thread/threads.js";
 
 /** A write-ahead log has at most 16 MB. Many groups share 256 MB, but each gets 1 MB. */
 const LOG_PAGES = { most: 4_000, least: 250, ofProcess: 64_000 };
+/**
+ * A full log is overwritten from its start, which is faster than appending. But a write must first read what it overwrites in part, if
+ * that has left the page cache. So a log that has not filled again within this time is cut.
+ */
+const LOG_REUSE_MS = 5_000;
 /** Commands wait while this many pages are moved. */
 const SHRINK_PAGES = 2_000;
 
@@ -55,6 +60,7 @@ export class OpenState {
   #format = 0;
   /** The size of the write-ahead log after the last checkpoint, which another program's read can keep from starting anew. */
   #pagesAtCheckpoint = 0;
+  #reusableUntilMs = Number.POSITIVE_INFINITY;
   #isClosed = false;
 
   /** Opens or creates a file when a node starts. It flushes what `kill -9` has left in the page cache. */
@@ -95,9 +101,17 @@ export class OpenState {
     return this.#format;
   }
 
-  /** A view keeps the log from starting anew, so the checkpoint waits for it. */
+  get hasViews(): boolean {
+    return this.#views.size > 0;
+  }
+
   get needsCheckpoint(): boolean {
-    return this.#views.size === 0 && this.#writer.loggedPages >= this.#pagesAtCheckpoint + logLimit();
+    const { pages, copiedPages } = this.#writer.log;
+    // The next write may start the log anew, which flushes and truncates it. A view that has opened since the copy does not prevent that.
+    if (pages > 0 && copiedPages === pages) return true;
+    // An older view keeps the log from starting anew, so the checkpoint waits for it.
+    if (this.hasViews) return false;
+    return pages >= this.#pagesAtCheckpoint + logLimit() || performance.now() >= this.#reusableUntilMs;
   }
 
   read<T>(sql: string, use: (prepared: Prepared) => T): T {
@@ -145,13 +159,15 @@ export class OpenState {
 
   /** No command may be applied meanwhile. */
   async checkpoint(thread = quickThread, mode: "PASSIVE" | "TRUNCATE" = "PASSIVE"): Promise<void> {
-    await thread.run("restartLog", this.file, mode);
-    this.#pagesAtCheckpoint = this.#writer.loggedPages;
+    const isReused = this.#writer.log.pages >= logLimit();
+    await thread.run("restartLog", this.file, mode, isReused);
+    this.#reusableUntilMs = isReused ? performance.now() + LOG_REUSE_MS : Number.POSITIVE_INFINITY;
+    this.#pagesAtCheckpoint = this.#writer.log.pages;
   }
 
   /** Shortens the next checkpoint after a view has delayed it. Commands are applied meanwhile. */
   async catchUp(): Promise<void> {
-    if (this.#isClosed || this.#writer.loggedPages < 2 * logLimit()) return;
+    if (this.#isClosed || this.#writer.log.pages < 2 * logLimit()) return;
     // Without a view, a command could start the log anew, and flush its header on this thread.
     const view = this.openView();
     await bulkThread.run("copyLog", this.file).finally(view.close);

@@ -2,9 +2,13 @@
 
 import fs, { fstatSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { DatabaseSync } from "node:sqlite";
-import { describe, expect, test } from "vitest";
+import { DatabaseSync, StatementSync } from "node:sqlite";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { Scan } from "../../src/raft/runtime/comparison/scan.js";
+import type { StateContents } from "../../src/raft/runtime/ports/state-machine.js";
+import { RECORD_FORMAT } from "../../src/sqlite/sql/records.js";
 import { contentsOf } from "../../src/testing/contents-of.js";
+import { systemClock } from "../../src/util/system-clock.js";
 import { replace } from "../cli/surroundings.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { testUnlessWindows } from "../support/windows-rules.js";
@@ -96,6 +100,17 @@ describe("a restore", () => {
     expect((await bodyOf(pinned)).includes("old")).toBe(true);
     await target.close();
     expect(readdirSync(dir).toSorted()).toEqual(["lock", expect.stringMatching(/^state-\d+\.db$/)]);
+  });
+
+  test("removes the former file only when its views are closed, so that this thread does not free its space", async () => {
+    const dir = temporaryFolder();
+    const body = await bodyOf((await withTopic("new")).snapshot());
+    const target = await withTopic("old", [TOPICS], dir);
+    const pinned = await target.snapshot();
+    await target.restore(9n, chunksOf(body));
+    expect(readdirSync(dir)).toContain("state-1.db");
+    pinned.release();
+    await expect.poll(() => readdirSync(dir).filter((name) => name.startsWith("state-1"))).toEqual([]);
   });
 
   function plainDatabase(): Uint8Array {
@@ -246,6 +261,35 @@ test("the flush follows in the background, and the write-ahead log stays bounded
   await expect.poll(() => machine.durableIndex).toBe(machine.appliedIndex);
 });
 
+test("a write-ahead log that fills slowly is cut, so that no command reads its old pages to overwrite them", async () => {
+  const dir = temporaryFolder();
+  const machine = open([BLOBS], dir);
+  const now = vi.spyOn(performance, "now").mockReturnValue(0);
+  onTestFinished(() => now.mockRestore());
+  const logAfter = async (megabytes: number): Promise<number> => {
+    await applyOn(machine, addMegabytes(megabytes));
+    return statSync(join(dir, "state-1.db-wal")).size;
+  };
+  await logAfter(18);
+  expect(await logAfter(1)).toBeGreaterThan(18 * MB);
+  now.mockReturnValue(60_000);
+  expect(await logAfter(1)).toBeLessThan(2 * MB);
+});
+
+test("a command does not start the write-ahead log anew on this thread after a snapshot has copied it", async () => {
+  const machine = open([BLOBS]);
+  await applyOn(machine, addMegabytes(1));
+  const first = await machine.snapshot();
+  await applyOn(machine, addMegabytes(35));
+  await bodyOf(first);
+  const second = await machine.snapshot();
+  const entries = entriesOf(machine, [addMegabytes(1)]);
+  const applying = machine.apply(entries, machine.appliedIndex + 1n);
+  expect(applying).toBeInstanceOf(Promise);
+  await applying;
+  second.release();
+});
+
 test.for(["fts5(name, content = '', columnsize = 0)", "fts4(name, content='')"])(
   "a state is compared although its table %s cannot list its rows",
   async (table) => {
@@ -264,6 +308,44 @@ test("a large state is compared from a copy, which is then removed", async () =>
   expect((await listing).size).toBeGreaterThan(180);
   await machine.close();
   expect(readdirSync(dir).toSorted()).toEqual(["lock", expect.stringMatching(/^state-\d+\.db$/)]);
+});
+
+test("the main thread reads no row of a large state for a comparison, and gets the same digest", async () => {
+  const machine = open([BLOBS]);
+  await applyOn(machine, addMegabytes(18));
+  const digestOf = (contents: StateContents): Promise<unknown> => new Scan(systemClock, contents, []).run();
+  const iterate = vi.spyOn(StatementSync.prototype, "iterate");
+  onTestFinished(() => iterate.mockRestore());
+  const digest = await digestOf(machine.contents());
+  expect(iterate).not.toHaveBeenCalled();
+  expect(digest).toEqual(await digestOf({ format: RECORD_FORMAT, records: await contentsOf(machine) }));
+});
+
+test("a listing that the machine's close has cut short fails, and leaves no file", async () => {
+  const dir = temporaryFolder();
+  const machine = open([BLOBS], dir);
+  await applyOn(machine, addMegabytes(18));
+  const batches = machine.contents().batches?.[Symbol.asyncIterator]();
+  await batches?.next();
+  await machine.close();
+  await expect(batches?.next()).rejects.toThrow("closed");
+  expect(readdirSync(dir).toSorted()).toEqual(["lock", "state-1.db"]);
+});
+
+test.for([
+  ["notes_content", "fts5(text, content = notes_content)"],
+  ["NOTES_Content", "fts5(text, content = 'NOTES_Content')"],
+  ["notes_docsize", "fts5(text, content = notes_docsize, columnsize = 0)"],
+  ["notes_content", "fts4(content='notes_content')"],
+])("the table %s is compared beside %s, but no inner table is", async ([name, definition]) => {
+  const machine = await withTopic("a", [
+    `${TOPICS}; CREATE TABLE ${name} (text, hidden); INSERT INTO ${name} VALUES ('a', 5);
+     CREATE VIRTUAL TABLE notes USING ${definition}; CREATE VIRTUAL TABLE words USING fts5(text)`,
+  ]);
+  const contents = await contentsOf(machine);
+  expect(contents.get(`${name}/1`)).toBe('"a",5');
+  const keys = [...contents.keys()].filter((key) => /(notes|words)_/i.test(String(key)));
+  expect(keys).toEqual([`table ${name}`, `${name}/1`]);
 });
 
 test("compactFile shrinks the files between commands, and renumbers no row", async () => {

@@ -86,9 +86,10 @@ export class Writer {
     return this.#failures !== undefined;
   }
 
-  /** The number of pages in the write-ahead log. */
-  get loggedPages(): number {
-    return Number(this.#own.logSize()?.["log"]);
+  /** The number of pages in the write-ahead log, and how many of them a checkpoint has copied into the database. */
+  get log(): { readonly pages: number; readonly copiedPages: number } {
+    const row = this.#own.logSize();
+    return { pages: Number(row?.["log"]), copiedPages: Number(row?.["checkpointed"]) };
   }
 
   /** Returns one result for each job. They are the same as if each job were a transaction of its own. */

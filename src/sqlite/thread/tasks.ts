@@ -4,8 +4,20 @@ import { openForWriting } from "../sql/connect.js";
 import { migrateFile } from "../sql/migrations.js";
 import { adopt, findDamage } from "../sql/snapshot-files.js";
 import { numberOf, SMALLEST_WRITE } from "../sql/tables.js";
+import { beginListing, continueListing, endListing } from "./listings.js";
 
-export const TASKS = { migrateFile, findDamage, adopt, copyLog, restartLog, freePages, removeLog };
+export const TASKS = {
+  migrateFile,
+  findDamage,
+  adopt,
+  copyLog,
+  restartLog,
+  freePages,
+  removeLog,
+  beginListing,
+  continueListing,
+  endListing,
+};
 
 /** Copies the write-ahead log into the database, as far as the readers allow. Commands may be applied meanwhile. */
 function copyLog(file: string): void {
@@ -13,9 +25,13 @@ function copyLog(file: string): void {
   db.exec("PRAGMA wal_checkpoint(PASSIVE)");
 }
 
-/** Makes a checkpoint, while no command is applied. The next write flushes the log's new header, so it is made here. */
-function restartLog(file: string, mode: "PASSIVE" | "TRUNCATE"): void {
+/**
+ * Makes a checkpoint, while no command is applied. The next write flushes the log's new header, so it is made here.
+ * @param isReused whether the log keeps its space
+ */
+function restartLog(file: string, mode: "PASSIVE" | "TRUNCATE", isReused: boolean): void {
   using db = openForWriting(file);
+  if (!isReused) db.exec("PRAGMA journal_size_limit = 0");
   db.exec(`PRAGMA wal_checkpoint(${mode}); ${SMALLEST_WRITE}`);
 }
 
