@@ -5,30 +5,45 @@ import { Bag } from "./ring-map.js";
 
 /** The listeners of one signal. The object exists only while there are any. */
 class Listeners {
-  readonly #waiting = new Bag<() => void>();
+  /** There is usually only one listener, which needs no bag. */
+  #first: (() => void) | undefined;
+  #others: Bag<() => void> | undefined;
 
-  constructor(private readonly signal: AbortSignal) {
-    signal.addEventListener("abort", this.#callAll, { once: true });
+  constructor(
+    private readonly signal: AbortSignal,
+    first: () => void,
+  ) {
+    this.#first = first;
+    signal.addEventListener("abort", this.#callAll);
   }
 
+  readonly removeFirst = (): void => {
+    if (this.#first === undefined) return;
+    this.#first = undefined;
+    this.#leaveIfEmpty();
+  };
+
   add(listener: () => void): () => void {
-    const remove = this.#waiting.add(listener);
+    this.#others ??= new Bag();
+    const remove = this.#others.add(listener);
     return () => {
-      if (remove() && this.#waiting.size === 0) this.#leave();
+      if (remove()) this.#leaveIfEmpty();
     };
   }
 
   /** Detaches from the signal, because a timeout or composite signal stays in memory while it has listeners. */
-  #leave(): void {
+  #leaveIfEmpty(): void {
+    if (this.#first !== undefined || (this.#others?.size ?? 0) > 0) return;
     this.signal.removeEventListener("abort", this.#callAll);
     listenersOf.delete(this.signal);
   }
 
   readonly #callAll = (): void => {
-    const waiting = this.#waiting.values();
-    this.#waiting.clear();
-    this.#leave();
-    for (const listener of waiting) listener();
+    const waiting = [this.#first, ...(this.#others?.values() ?? [])];
+    this.#first = undefined;
+    this.#others?.clear();
+    this.#leaveIfEmpty();
+    for (const listener of waiting) listener?.();
   };
 }
 
@@ -36,12 +51,11 @@ const listenersOf = new WeakMap<AbortSignal, Listeners>();
 
 /** Calls `listener` when the signal aborts, but not if it already has. Returns a function that removes the listener. */
 export function onAbortOf(signal: AbortSignal, listener: () => void): () => void {
-  let listeners = listenersOf.get(signal);
-  if (listeners === undefined) {
-    listeners = new Listeners(signal);
-    listenersOf.set(signal, listeners);
-  }
-  return listeners.add(listener);
+  const present = listenersOf.get(signal);
+  if (present !== undefined) return present.add(listener);
+  const listeners = new Listeners(signal, listener);
+  listenersOf.set(signal, listeners);
+  return listeners.removeFirst;
 }
 
 /** Checks a caller's option `signal`. As in `fetch`, null means none, and a signal of another realm or a polyfill is accepted. */

@@ -151,6 +151,12 @@ export class LeaderRouter {
     return this.retrier.run(request, () => this.#confirm(request, freshness)?.then(read) ?? read());
   }
 
+  /** Resolves when the local state is recent enough. Nothing is read, so it does not queue behind other reads. */
+  whenFresh(request: RoutedRequest, freshness: Freshness): Promise<unknown> {
+    this.#lastUsedMs = this.clock.nowMs();
+    return this.retrier.run(request, () => this.#confirm(request, freshness));
+  }
+
   /** @throws ServiceError `notMember`, or RaftNodeError `readDropped`, unless this node has a state that may be read */
   requireMember(): void {
     const { id, isMember = true, isStateLost = false, internals } = this.#node;

@@ -60,6 +60,13 @@ describe("a read with after", () => {
     },
   );
 
+  test("is woken at its own index, whichever reads have waited before it", async () => {
+    const { leader, next } = await startCluster();
+    const reads = [2n, 0n, 1n].map((more) => leader.read(textOf, { after: next + more }));
+    for (const text of ["a", "b", "c"]) await leader.write(text);
+    expect(await Promise.all(reads)).toEqual(["abc", "a", "ab"]);
+  });
+
   test("stays linearizable if its index is old", async () => {
     const { follower } = await startCluster();
     await follower.write("a");

@@ -119,6 +119,8 @@ export class Requests {
  */
 class IndexWaits {
   readonly #waiting = new Map<Call<void>, LogIndex>();
+  /** No call waits for a lower index. */
+  #lowest: LogIndex | undefined;
 
   constructor(
     private readonly context: Pick<NodeContext, "calls">,
@@ -138,14 +140,24 @@ class IndexWaits {
       ended: () => this.#waiting.delete(call),
     });
     this.#waiting.set(call, index);
+    this.#note(index);
     return call.promise;
   }
 
   /** Resolves the calls whose index has been applied. */
   applied(): void {
-    if (this.isEmpty) return;
+    if (this.#lowest === undefined) return;
     const applied = this.appliedIndex();
-    for (const [call, index] of this.#waiting) if (index <= applied) call.resolve();
+    if (applied < this.#lowest) return;
+    this.#lowest = undefined;
+    for (const [call, index] of this.#waiting) {
+      if (index <= applied) call.resolve();
+      else this.#note(index);
+    }
+  }
+
+  #note(index: LogIndex): void {
+    if (this.#lowest === undefined || index < this.#lowest) this.#lowest = index;
   }
 }
 
