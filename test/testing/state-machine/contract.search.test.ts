@@ -1,6 +1,7 @@
 // The contract passes every legal state machine, and names the cause of each usual mistake. These tests need a process of their
 // own, because the debugger takes seconds to start in one that has loaded other tests.
 
+import "./interpreter-only.js";
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";

@@ -1,5 +1,6 @@
 // The state machines of this package pass the contract that users' machines must pass.
 
+import "./interpreter-only.js";
 import { describe, test } from "vitest";
 import { z } from "zod";
 import {
