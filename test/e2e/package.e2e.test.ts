@@ -26,6 +26,8 @@ import { blocksOf, freeDecade, runScript, saveFiles } from "./script.js";
 
 /** npm installs the build tools, and builds the package. */
 const GIT_TIMEOUT_MS = 450_000;
+/** `npm ci` has already installed the other development dependencies, which only the tests and checks use. */
+const BUILD_TOOLS = words`@connectrpc/connect-web @opentelemetry/api @types/node esbuild preact typescript`;
 const OLDEST_TYPESCRIPT = "typescript@5.7.3";
 const COMPILER_SETTINGS = words`--module nodenext --target es2023 --strict --declaration --types node --skipLibCheck false`;
 
@@ -196,6 +198,10 @@ test(
         cpSync(join(PROJECT_ROOT, path), to, { recursive: true });
       }
     }
+    const manifest: { devDependencies: Record<string, string> } = JSON.parse(readText("package.json"));
+    const tools = Object.entries(manifest.devDependencies).filter(([name]) => BUILD_TOOLS.includes(name));
+    const devDependencies = Object.fromEntries(tools);
+    writeFileSync(join(repository, "package.json"), JSON.stringify({ ...manifest, devDependencies }));
     // It ignores dist/, which npm must pack anyway.
     cpSync(join(PROJECT_ROOT, ".gitignore"), join(repository, ".gitignore"));
     const git = (...words: string[]) =>
