@@ -3,6 +3,7 @@
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { startProcess } from "../support/processes.js";
@@ -15,6 +16,8 @@ export type { Finished };
 
 export const MAIN = join(PROJECT_ROOT, "dist", "cli", "main.js");
 const WAIT_MS = 90_000;
+/** Without a pause, the retries would take the CPU time that the nodes need to become ready. */
+const RETRY_MS = 100;
 
 /** Starts the command. Must be called inside a test. */
 export function start(args: readonly string[], env: NodeJS.ProcessEnv = {}): TestProcess {
@@ -55,6 +58,7 @@ export async function retryUntilOk(args: readonly string[], env: NodeJS.ProcessE
   while (!deadline.aborted) {
     const { status, stdout } = await run(args, env);
     if (status === 0) return stdout;
+    await sleep(RETRY_MS);
   }
   return runOk(args, env);
 }
@@ -108,7 +112,7 @@ export async function processGone(pid: number): Promise<void> {
   const deadline = AbortSignal.timeout(WAIT_MS);
   while (isAlive(pid)) {
     if (deadline.aborted) throw new Error(`process ${pid} is still running`);
-    await new Promise((resolve) => setTimeout(resolve, 50));
+    await sleep(50);
   }
 }
 
