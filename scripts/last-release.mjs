@@ -3,21 +3,11 @@
 // applies the changelog's steps to the release's own examples and manual, and checks those.
 
 import { spawn, spawnSync } from "node:child_process";
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  realpathSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from "node:fs";
+import fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { COMPILER, root, VITEST } from "./checkout.mjs";
+import { COMPILER, read, root, VITEST } from "./checkout.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { useTemporaryHome } from "./temporary-home.mjs";
 import { REPORT_FLAGS } from "./test-report.mjs";
@@ -68,6 +58,8 @@ const OTHER_TITLES = [
 const TITLES_IF_CHANGED = {
   // The release's machine runs in service.e2e if it has changed.
   "passes its own tests": ["examples/placement-center/machine.test.ts"],
+  "the tests in docs/database/testing.md": ["docs/database/testing.md"],
+  "the tests in docs/reference/command-machines.md": ["docs/reference/command-machines.md"],
   "the recipe for tenants": ["examples/database/tenants*"],
   "the simulation of its upgrade": ["examples/becoming-a-database/*.ts", "examples/placement-center/gen"],
 };
@@ -83,7 +75,7 @@ export async function checkLastRelease() {
     return "skipped";
   }
   await ensureBuilt();
-  const scratch = realpathSync(mkdtempSync(join(tmpdir(), "raft-node-last-release-")));
+  const scratch = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), "raft-node-last-release-")));
   try {
     const [release, upgraded] = ["release", "upgraded"].map((name) => join(scratch, name));
     const prepare = async () => (await Promise.all([extract(upgraded), build(release)])).every(Boolean);
@@ -100,7 +92,7 @@ export async function checkLastRelease() {
     ];
     return results.every(Boolean);
   } finally {
-    rmSync(scratch, { recursive: true, force: true });
+    fs.rmSync(scratch, { recursive: true, force: true });
   }
 }
 
@@ -114,7 +106,7 @@ async function step(title, check) {
 
 async function extract(folder) {
   const archive = `${folder}.tar`;
-  mkdirSync(folder);
+  fs.mkdirSync(folder);
   return (
     (await run("git", ["archive", "--output", archive, LAST_RELEASE], root)) &&
     run("tar", ["-xf", archive], folder)
@@ -139,7 +131,7 @@ function installDependencies(release) {
 }
 
 function linkDependencies(release) {
-  symlinkSync(join(root, "node_modules"), join(release, "node_modules"));
+  fs.symlinkSync(join(root, "node_modules"), join(release, "node_modules"));
 }
 
 function upgradesWork(release) {
@@ -150,14 +142,14 @@ function upgradesWork(release) {
 /** Afterwards, the folder is the current package with the release's examples, manual and tests. */
 function installCurrentPackage(release) {
   for (const name of ["dist", "package-lock.json"])
-    cpSync(join(root, name), join(release, name), { recursive: true });
+    fs.cpSync(join(root, name), join(release, name), { recursive: true });
   linkDependencies(release);
   // Without scripts, packing cannot build the release's sources again.
   writeJson(release, "package.json", { ...readJson(root, "package.json"), scripts: {} });
   // The release's own scripts would do the same, and later tests would then run its code instead of this build.
   const alreadyBuilt = `export const isFresh = () => true;
 export const ensureBuilt = async () => ({ built: false, message: "dist/ is up to date" });`;
-  writeFileSync(join(release, "scripts/ensure-built.mjs"), alreadyBuilt);
+  fs.writeFileSync(join(release, "scripts/ensure-built.mjs"), alreadyBuilt);
   // Without its paths, `raft-node` resolves through the `exports` of package.json.
   const { compilerOptions } = readJson(release, "tsconfig.json");
   // The ambient types must fit the dependencies, which are those of this checkout.
@@ -173,7 +165,7 @@ async function snippetsCompile(release) {
   const load = (name) => import(pathToFileURL(join(release, "scripts", name)).href);
   const [{ pagePaths }, { snippetErrors }] = await Promise.all([load("docs.mjs"), load("snippets.mjs")]);
   const errors = snippetErrors(
-    new Map(pagePaths().map((path) => [path, readFileSync(join(release, path), "utf8")])),
+    new Map(pagePaths().map((path) => [path, fs.readFileSync(join(release, path), "utf8")])),
   );
   for (const error of errors) console.error(error);
   return errors.length === 0;
@@ -189,16 +181,23 @@ function examplesRun(release) {
   const args = ["run", "--root", release, "--config", config, "--testNamePattern", titles, ...REPORT_FLAGS];
   const files = [...EXAMPLE_TESTS, ...changed].map((name) => `${name}.test.ts`);
   // Vitest ignores a path that matches nothing.
-  const missing = files.filter((file) => !existsSync(join(release, file)));
+  const missing = files.filter((file) => !fs.existsSync(join(release, file)));
   for (const file of missing) console.error(`The release has no ${file}: correct scripts/last-release.mjs.`);
   return missing.length === 0 && run(process.execPath, [VITEST, ...args, ...files], release);
 }
 
-/** Whether more than line comments, relative imports and the examples' READMEs have changed since the release. */
+/** Whether more than line comments, relative imports and the prose of pages have changed since the release. */
 function hasChanged(paths) {
+  if (paths.some((path) => path.endsWith(".md") && snippetsHaveChanged(path))) return true;
   const ignored = ["^ *//", ' from "\\.'].map((pattern) => `--ignore-matching-lines=${pattern}`);
-  const args = ["diff", "--exit-code", ...ignored, LAST_RELEASE, "--", ...paths, ":!examples/*.md"];
+  const args = ["diff", "--exit-code", ...ignored, LAST_RELEASE, "--", ...paths, ":!*.md"];
   return spawnSync("git", args, { cwd: root }).status !== 0;
+}
+
+function snippetsHaveChanged(page) {
+  const snippetsOf = (text) => text.match(/^ *```.*?^ *```$/gms)?.join();
+  const { stdout } = spawnSync("git", ["show", `${LAST_RELEASE}:${page}`], { cwd: root, encoding: "utf8" });
+  return snippetsOf(stdout) !== snippetsOf(read(page));
 }
 
 function run(program, args, cwd, env = {}) {
@@ -210,11 +209,11 @@ function run(program, args, cwd, env = {}) {
 }
 
 function readJson(folder, name) {
-  return JSON.parse(readFileSync(join(folder, name), "utf8"));
+  return JSON.parse(fs.readFileSync(join(folder, name), "utf8"));
 }
 
 function writeJson(folder, name, value) {
-  writeFileSync(join(folder, name), JSON.stringify(value));
+  fs.writeFileSync(join(folder, name), JSON.stringify(value));
 }
 
 if (import.meta.main) {
