@@ -20,6 +20,7 @@ import {
   saveClusterBackup,
   table,
 } from "../../../src/index.js";
+import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
 import type { StateMachineSnapshot } from "../../../src/runtime.js";
 import { startPlacementCenter } from "../../../src/store/server.js";
 import { Random } from "../../../src/testing/time/random.js";
@@ -317,6 +318,31 @@ test("an old copy of a cluster of one node issues only higher numbers under the 
   expect(await copy.term()).toBeGreaterThan(issued.term);
   expect(repeated.isComplete).toBe(true);
 });
+
+test.each([
+  { keepIndex: false, format: 5n },
+  { keepIndex: true, format: 3n },
+])(
+  "a restore and a recovery with keepIndex $keepIndex leave a log of format $format",
+  async ({ keepIndex, format }) => {
+    const { at, folder, run } = await clusterOf(
+      own(() => new TextStateMachine()),
+      1,
+    );
+    const first = await run(1, "first");
+    await first.add("a");
+    await first.save(folder("backup"));
+    await first.close();
+    const member = { clusterId: "second", id: at(1).id, members: [at(1)] };
+    await restoreBackup(folder("backup"), { ...member, dataDir: folder("restored"), keepIndex });
+    await recoverNode(folder(1), { newClusterId: "second", keepIndex });
+    for (const dataDir of [folder("restored"), folder(1)]) {
+      const inspector = await LogInspector.open(dataDir);
+      onTestFinished(() => inspector.close());
+      expect(inspector.records.formatVersion).toBe(format);
+    }
+  },
+);
 
 describe("a clock that is behind", () => {
   const start = own(() => new TextStateMachine());

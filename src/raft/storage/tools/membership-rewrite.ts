@@ -86,6 +86,8 @@ export class MembershipRewrite {
     const environment = await openLoadedFile(this.file, this.loaded);
     try {
       if (tombstones.length > 0) await environment.prepareForGroups(shared);
+      if (memberships.values().some(({ pendingJumps }) => pendingJumps !== undefined))
+        await environment.excludeOldReaders();
       await environment.write([
         { ...first, records: new Map(first.records).set(RECORD_KEYS.identity, identity) },
         ...changes.filter((change) => change !== first),

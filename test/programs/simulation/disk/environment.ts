@@ -34,6 +34,9 @@ export class LogEnvironment {
     return new LogEnvironment(file, disk, disk.beginLogCopy());
   }
 
+  /** Every simulated node has the same version. */
+  async excludeOldReaders(): Promise<void> {}
+
   renamedTo(file: string): void {
     this.file = file;
   }
