@@ -58,6 +58,7 @@ export class OpenState {
   #preview: StatementCache | undefined;
   #appliedIndex = 0n;
   #format = 0;
+  #movedIndex = 0n;
   /** The size of the write-ahead log after the last checkpoint, which another program's read can keep from starting anew. */
   #pagesAtCheckpoint = 0;
   #reusableUntilMs = Number.POSITIVE_INFINITY;
@@ -94,6 +95,11 @@ export class OpenState {
 
   get durableIndex(): bigint {
     return this.#flusher.durableIndex;
+  }
+
+  /** The index at which the rows of another program were moved in, or 0. */
+  get movedIndex(): bigint {
+    return this.#movedIndex;
   }
 
   /** The number of migrations that have run. It is 0 until the first command. */
@@ -240,10 +246,13 @@ export class OpenState {
 
   #readPosition(): void {
     const row = this.#reader.db
-      .prepare("SELECT applied, format FROM raft_state", { readBigInts: true })
+      .prepare("SELECT applied, format, (SELECT applied FROM raft_move) AS moved FROM raft_state", {
+        readBigInts: true,
+      })
       .get();
     this.#appliedIndex = BigInt(String(row?.["applied"]));
     this.#format = Number(row?.["format"]);
+    this.#movedIndex = BigInt(String(row?.["moved"] ?? 0));
   }
 
   #openPreview(): StatementCache {

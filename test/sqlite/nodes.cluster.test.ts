@@ -31,6 +31,7 @@ import {
   command,
   expectEqualStates,
   type Machine,
+  open,
   program,
   read,
   rejectionCode,
@@ -245,4 +246,39 @@ test("a migration that outlasts the limit for a hanging apply leaves the thread 
   expect(new Set(seen)).toEqual(new Set([undefined]));
   expect(leader.node.status().term).toBe(term);
   expect(await read(leader, "SELECT name FROM topics")).toEqual([{ name: "6000000" }]);
+});
+
+test("a retry does not get the result that the program before a move has returned", async () => {
+  const [at] = await addressesFor(1);
+  const folder = temporaryFolder();
+  const start = <S extends StateMachine>(clusterId: string, stateMachine: (dir: string) => S) =>
+    startNode(at, { ...quickOptions([at]), clusterId, dataDir: join(folder, clusterId), stateMachine });
+  const snapshot = (): string => '{"table":"topics","row":{"id":1,"name":"orders"}}\n';
+  const before = await start(
+    "before",
+    () => new MemoryStateMachine({ apply: () => "refused", snapshot, restore() {} }),
+  );
+  const earlier = [command(topic("orders")), { idempotencyKey: "earlier" }] as const;
+  await before.write(...earlier);
+  await saveBackup(before, join(folder, "backup"));
+  await before.close();
+  await restoreBackup(join(folder, "backup"), {
+    clusterId: "after",
+    dataDir: join(folder, "after"),
+    id: at.id,
+    members: [at],
+  });
+
+  const later = [command(topic("payments")), { idempotencyKey: "later" }] as const;
+  const indexes = new Set<bigint>();
+  for (let starts = 0; starts < 2; starts += 1) {
+    const after = await start("after", (dir) => open([TOPICS], dir));
+    indexes.add((await after.write(...later)).index);
+    await expect(after.write(...earlier)).rejects.toMatchObject({
+      message: expect.stringContaining("no longer kept"),
+      outcome: "unknown",
+    });
+    await after.close();
+  }
+  expect(indexes.size).toBe(1);
 });

@@ -53,6 +53,7 @@ export async function adopt({ received, spare, index, migrations }: Adoption): P
     requireSameMigrations(db, migrations);
     db.exec("PRAGMA synchronous = OFF; PRAGMA journal_mode = WAL");
     db.prepare("UPDATE raft_state SET applied = ?").run(index);
+    if (file === spare) db.prepare("INSERT INTO raft_move VALUES (?)").run(index);
     return file;
   } catch (error) {
     // With its result code, it would be taken for damage in this node's own state.

@@ -13,12 +13,13 @@ export const SHRINKABLE = "PRAGMA auto_vacuum = INCREMENTAL";
 export const OWN_TABLES = `
   CREATE TABLE IF NOT EXISTS raft_state (id INTEGER PRIMARY KEY, applied INTEGER NOT NULL, format INTEGER NOT NULL);
   CREATE TABLE IF NOT EXISTS raft_migrations (format INTEGER PRIMARY KEY, sql TEXT NOT NULL);
+  CREATE TABLE IF NOT EXISTS raft_move (applied INTEGER PRIMARY KEY);
   INSERT OR IGNORE INTO raft_state VALUES (0, 0, 0);
   ${SMALLEST_WRITE}`;
 /** Takes the applied index and the format. */
 export const STORE_POSITION = "REPLACE INTO raft_state VALUES (0, ?, ?)";
 
-export const IS_OWN_TABLE = /^raft_(state|migrations)$/i;
+export const IS_OWN_TABLE = /^raft_(state|migrations|move)$/i;
 /** These show how a node's file is laid out. ALTER TABLE reads `pragma_quick_check`. */
 export const IS_LOCAL_TABLE = /^(dbstat|sqlite_dbpage|pragma_(?!quick_check$).*)$/i;
 

@@ -47,6 +47,7 @@ export class KeyedProposals<P extends KeyedProposal> {
     private readonly context: Pick<NodeContext, "calls" | "metrics" | "fail">,
     private readonly parts: KeyedWrites,
     private readonly entries: EntryCalls<P>,
+    private readonly isForeignResult?: (index: LogIndex) => boolean,
   ) {}
 
   /** Returns the first outcome of a known key. It is a fact of the committed log, so even a deposed leader may report it. */
@@ -134,6 +135,7 @@ export class KeyedProposals<P extends KeyedProposal> {
     const index = BigInt(receipt.index);
     if (!receipt.isSameRequest) throw otherBytes(receipt);
     if (receipt.isSkipped) throw skipped(receipt);
+    if (this.isForeignResult?.(index) === true) throw outcomeDisplaced();
     const own = this.#read(() => this.parts.receipts.resultAt(index));
     // A crash takes the last results of a node, which may lead again afterwards.
     const result = typeof own === "string" ? await this.#query(index) : own;

@@ -19,6 +19,8 @@ import { Transfers } from "./transfer.js";
 export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex" | "committedIndex"> {
   readonly settings: NodeSettings;
   readonly keyedWrites?: KeyedWrites | undefined;
+  /** See `StateMachine.foreignResultsUpTo`. */
+  readonly isForeignResult?: ((index: LogIndex) => boolean) | undefined;
   readonly times?: CommandTimes | undefined;
   /** The size of the largest command that can be sent to all members. */
   readonly maxCommandBytes: () => number;
@@ -50,6 +52,7 @@ export class Requests {
       batchBytes: limits.proposalBatchBytes,
       appliedIndex: appliedIndex(),
       keyedWrites: options.keyedWrites,
+      isForeignResult: options.isForeignResult,
       times: options.times,
       check: options.checkProposal,
       evaluate: options.evaluate,

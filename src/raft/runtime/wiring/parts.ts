@@ -106,6 +106,7 @@ function createRequests(
     id,
     settings,
     keyedWrites: options.keyedWrites,
+    isForeignResult: (index) => index <= (stateMachine.foreignResultsUpTo ?? 0n),
     times: stateMachine.usesTime === true ? new CommandTimes(context, options.memberClocks) : undefined,
     appliedIndex: () => (holdsReads() ? 0n : stateMachine.appliedIndex),
     committedIndex: () => context.commit,
