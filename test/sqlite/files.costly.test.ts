@@ -131,6 +131,11 @@ describe("a restore", () => {
     ],
     ["rows of another table", () => '{"table":"queues","row":{"id":1}}\n', "do not fit the first migration"],
     [
+      "a program's own table formats",
+      () => '{"table":"formats","row":{"id":1}}\n',
+      "do not fit the first migration",
+    ],
+    [
       "half a database",
       async () => (await bodyOf((await withTopic("a")).snapshot())).subarray(0, 2 * PAGE_BYTES),
       "is damaged",

@@ -45,7 +45,7 @@ async function insertRows(db: DatabaseSync, source: string): Promise<void> {
   for await (const line of file.readLines({ autoClose: false })) {
     const { table, row }: Line = JSON.parse(line);
     // `store.ts` has kept its command formats there.
-    if (table === "formats" && !hasFormats) continue;
+    if (table === "formats" && !hasFormats && Object.keys(row).join() === "format") continue;
     const columns = Object.keys(row).map(quoted);
     const sql = `INSERT INTO ${quoted(table)} (${columns.join()}) VALUES (${columns.map(() => "?").join()})`;
     inserts.get(sql).statement.run(...Object.values(row).map(boundValue));
