@@ -23,6 +23,9 @@ const MAX_SOCKET_PATH_BYTES = 100;
 const CONNECT_TIMEOUT_MS = 5_000;
 const REFUSALS = ["ECONNREFUSED", "ENOENT", "ENOTSOCK"];
 
+/** The names of the claims that this thread holds on states. */
+const ownStateClaims = new Set<string>();
+
 /** How a claim is held. Without sockets and named pipes, a file relies on process ids, which other containers cannot see. */
 export type LockKind = "socket" | "file";
 
@@ -47,7 +50,8 @@ export class FolderLock {
   }
 
   /**
-   * Locks the state in `dir`, because a second opener would share its LMDB lock file. Only other such calls are refused.
+   * Locks the state in `dir`, because a second opener would share its LMDB lock file. Only such calls of others are refused: within
+   * a process, lmdb opens a file only once, and a test may imitate a crash by not closing it.
    * @throws StorageFault `locked`
    */
   static acquireState(dir: string): Promise<FolderLock> {
@@ -56,12 +60,14 @@ export class FolderLock {
 
   static async #acquire(dir: string, kind: LockKind, mark: string): Promise<FolderLock> {
     const lock = await FolderLock.#claim(dir, kind, mark);
+    if (mark === STATE_MARK) ownStateClaims.add(basename(lock.#file));
     try {
       let found = false;
       for (const name of await readdir(dir)) {
         const file = join(dir, name);
         if (markOf(name) !== mark) continue;
         if (file === lock.#file) found = true;
+        else if (ownStateClaims.has(name)) continue;
         else if (await isAlive(file)) throw locked(dir, name);
         else await rm(file, { force: true });
       }
@@ -106,6 +112,7 @@ export class FolderLock {
     const server = this.#server;
     for (const connection of this.#connections) connection.destroy();
     if (server !== undefined) await new Promise<void>((settle) => server.close(() => settle()));
+    ownStateClaims.delete(basename(this.#file));
     await rm(this.#file, { force: true });
   }
 }

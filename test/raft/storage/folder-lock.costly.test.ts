@@ -1,15 +1,18 @@
 // Only one process may use a folder. A second one is refused while the first is alive, even if paused, and takes over as soon as
 // the first dies. Uses real processes and both kinds of claims: sockets and files.
 
-import { spawn } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdirSync, rmSync } from "node:fs";
 import { mkdir, readdir, readFile, symlink, writeFile } from "node:fs/promises";
 import { createConnection, Server, Socket } from "node:net";
 import { join } from "node:path";
+import { text } from "node:stream/consumers";
 import { Worker } from "node:worker_threads";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { openMachine } from "../../../src/database/open-machine.js";
 import { LmdbRecordStore } from "../../../src/database/state/lmdb-record-store.js";
+import { defineDatabase, table } from "../../../src/index.js";
 import { FolderLock, findHolder, isClaim, type LockKind } from "../../../src/raft/storage/folder-lock.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { replace, systemError } from "../../cli/surroundings.js";
@@ -29,18 +32,48 @@ const HOLDER = `
   process.send("locked");
 `;
 
+const STATE_OPENER = `
+  const { FolderLock } = await import(process.argv[1]);
+  await FolderLock.acquireState(process.argv[2]);
+  console.log("locked");
+  process.stdin.resume();
+`;
+
+/** Resolves with a process that has locked the state, or with undefined if that was refused. */
+async function lockStateElsewhere(dir: string): Promise<ChildProcess | undefined> {
+  const child = spawn(process.execPath, ["--input-type=module", "-e", STATE_OPENER, LOCK_MODULE, dir]);
+  onTestFinished(() => void child.kill("SIGKILL"));
+  const locked = once(child.stdout, "data").then(() => child);
+  const outcome = await Promise.race([locked, text(child.stderr)]);
+  if (typeof outcome !== "string") return outcome;
+  expect(outcome).toContain("is in use");
+  return undefined;
+}
+
 describe.each([
   { state: "the store", open: (dir: string) => KvStateMachine.open({ dir }) },
   { state: "a database", open: (dir: string) => LmdbRecordStore.open(dir) },
 ])("the state of $state", ({ open }) => {
-  test("cannot be opened again until it is closed, also through a link", async () => {
+  test("is open in one process at a time, also through a link", async () => {
     const [dir, link] = [temporaryFolder(), join(temporaryFolder(), "link")];
     await symlink(dir, link, "junction");
     const first = await open(dir);
-    for (const path of [dir, link]) await expect(open(path)).rejects.toMatchObject({ code: "locked" });
+    expect(await lockStateElsewhere(link)).toBeUndefined();
     await first.close();
-    await (await open(link)).close();
+    const holder = (await lockStateElsewhere(link)) ?? expect.fail();
+    await expect(open(dir)).rejects.toMatchObject({ code: "locked" });
+    holder.kill("SIGKILL");
+    await once(holder, "exit");
+    await (await open(dir)).close();
     expect((await readdir(dir)).filter(isClaim)).toEqual([]);
+  });
+
+  test("can be opened again by a process that has not closed it", async () => {
+    const dir = temporaryFolder();
+    const abandoned = await open(dir);
+    onTestFinished(() => abandoned.close());
+    await (await open(dir)).close();
+    expect(await lockStateElsewhere(dir)).toBeUndefined();
   });
 
   test("can share its folder with a log", async () => {
@@ -49,7 +82,7 @@ describe.each([
     onTestFinished(() => state.close());
     expect(await findHolder(dir)).toBeUndefined();
     await (await FolderLock.acquire(dir)).release();
-    await expect(open(dir)).rejects.toMatchObject({ code: "locked" });
+    expect(await lockStateElsewhere(dir)).toBeUndefined();
   });
 
   test("is not left locked by an attempt that has failed", async () => {
@@ -65,9 +98,18 @@ test("the state of a database stays locked after its file was replaced", async (
   const former = await LmdbRecordStore.open(dir);
   const rebuilt = await former.rebuild(1n, (async function* () {})());
   await former.close();
-  await expect(LmdbRecordStore.open(dir)).rejects.toMatchObject({ code: "locked" });
+  expect(await lockStateElsewhere(dir)).toBeUndefined();
   await rebuilt.close();
-  await (await LmdbRecordStore.open(dir)).close();
+  expect(await lockStateElsewhere(dir)).toBeDefined();
+});
+
+test("an opener that is refused leaves the draft of a running migration", async () => {
+  const dir = temporaryFolder();
+  await mkdir(join(dir, "migration"));
+  await lockStateElsewhere(dir);
+  const database = defineDatabase({ tables: { names: table<string, boolean>() }, commands: {} });
+  await expect(openMachine(database, { dir })).rejects.toMatchObject({ code: "locked" });
+  expect(await readdir(dir)).toContain("migration");
 });
 
 describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
