@@ -3,13 +3,14 @@
 
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
+import { SQLITE_LOCK_FILE } from "../raft/storage/folder-lock.js";
 import { StorageFault } from "../raft/storage/storage-fault.js";
 import { hasResultCode } from "./sql/errors.js";
 import { asStorageFault } from "./storage-faults.js";
 
 /** The lock lasts until it is disposed of, or the process ends. @throws StorageFault */
 export function lockState(dir: string): Disposable {
-  const file = join(dir, "lock");
+  const file = join(dir, SQLITE_LOCK_FILE);
   let db: DatabaseSync | undefined;
   try {
     db = new DatabaseSync(file);

@@ -12,7 +12,7 @@ import { fromRecord, wasRemoved } from "../../raft/runtime/membership/membership
 import { SILENT } from "../../raft/runtime/options.js";
 import type { StateOwner } from "../../raft/runtime/ports/machine-hooks.js";
 import { type StatePosition, statePosition } from "../../raft/runtime/snapshots/state-position.js";
-import { isClaim } from "../../raft/storage/folder-lock.js";
+import { isClaim, SQLITE_LOCK_FILE } from "../../raft/storage/folder-lock.js";
 import { loadLogFile } from "../../raft/storage/log/loading/load-log.js";
 import type { LoadedLog } from "../../raft/storage/log/loading/loaded-log.js";
 import type { LogIdentity } from "../../raft/storage/log/records/record-values.js";
@@ -181,7 +181,8 @@ async function checkMissingState(
   const { folder } = checked;
   const dir = groupFolder(folder, id);
   const names = await readdir(join(dir, "state")).catch((): string[] => []);
-  if (names.some((name) => name !== PROGRAM_FILE && !isDesktopFile(name) && !isClaim(name)))
+  const isLock = (name: string): boolean => isClaim(name) || name === SQLITE_LOCK_FILE;
+  if (names.some((name) => name !== PROGRAM_FILE && !isDesktopFile(name) && !isLock(name)))
     return ok("state", folder, "only the program that writes it can read it");
   if (log === undefined || positionOf(checked, id, log, 0n) !== "lost")
     return ok("state", folder, "there is none yet: it will be built from the log");

@@ -11,6 +11,9 @@ import { basename, dirname, join, resolve } from "node:path";
 import { hasCode } from "../../util/thrown.js";
 import { OWN_FOLDER_REMEDY, StorageFault } from "./storage-fault.js";
 
+/** A `SqliteStateMachine` locks its folder through this file instead. */
+export const SQLITE_LOCK_FILE = "lock";
+
 const PREFIX = "lock-";
 /** Suffix of a claim that is a regular file instead of a socket. */
 const FILE_ENDING = ".pid";
