@@ -151,7 +151,7 @@ export class LeaderRouter {
     return this.retrier.run(request, () => this.#confirm(request, freshness)?.then(read) ?? read());
   }
 
-  /** Resolves when the local state is recent enough. Nothing is read, so it does not queue behind other reads. */
+  /** @internal Resolves when the local state is recent enough. Nothing is read, so it does not queue behind other reads. */
   whenFresh(request: RoutedRequest, freshness: Freshness): Promise<unknown> {
     this.#lastUsedMs = this.clock.nowMs();
     return this.retrier.run(request, () => this.#confirm(request, freshness));

@@ -1,4 +1,4 @@
-// The tables of a state: our own two, those that differ between nodes, and those of the program.
+// The tables of a state: our own, those that differ between nodes, and those of the program.
 
 import { DatabaseSync } from "node:sqlite";
 import { hasResultCode } from "./errors.js";
