@@ -2,6 +2,7 @@
 
 import { createReadStream } from "node:fs";
 import { backup } from "node:sqlite";
+import { batchedContents } from "../raft/runtime/comparison/batched-contents.js";
 import type { SnapshotSink } from "../raft/runtime/ports/snapshot-store.js";
 import type {
   ContentRecord,
@@ -68,17 +69,8 @@ export class Copies {
       await begun.then(() => bulkThread.run("endListing", file)).catch(() => {});
       await removeDatabase(file);
     };
-    const batches = this.#batchesOf(file, begun);
-    let records: Promise<ContentRecord[]> | undefined;
-    return {
-      format: RECORD_FORMAT,
-      batches,
-      get records(): Promise<ContentRecord[]> {
-        records ??= collect(batches);
-        return records;
-      },
-      release: this.#once(() => void this.activities.track(remove())),
-    };
+    const release = this.#once(() => void this.activities.track(remove()));
+    return batchedContents(this.#batchesOf(file, begun), { format: RECORD_FORMAT, release });
   }
 
   async *#batchesOf(file: string, begun: Promise<void>): AsyncGenerator<ContentRecord[]> {
@@ -141,10 +133,4 @@ export class Copies {
     this.#releases.add(once);
     return once;
   }
-}
-
-async function collect(batches: AsyncIterable<readonly ContentRecord[]>): Promise<ContentRecord[]> {
-  const records: ContentRecord[] = [];
-  for await (const batch of batches) records.push(...batch);
-  return records;
 }

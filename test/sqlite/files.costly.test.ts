@@ -4,6 +4,7 @@ import fs, { fstatSync, readdirSync, readFileSync, statSync, writeFileSync } fro
 import { dirname, join } from "node:path";
 import { DatabaseSync, StatementSync } from "node:sqlite";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { batchesOf } from "../../src/raft/runtime/comparison/batched-contents.js";
 import { Scan } from "../../src/raft/runtime/comparison/scan.js";
 import type { StateContents } from "../../src/raft/runtime/ports/state-machine.js";
 import { RECORD_FORMAT } from "../../src/sqlite/sql/records.js";
@@ -330,7 +331,7 @@ test("a listing that the machine's close has cut short fails, and leaves no file
   const dir = temporaryFolder();
   const machine = open([BLOBS], dir);
   await applyOn(machine, addMegabytes(18));
-  const batches = machine.contents().batches?.[Symbol.asyncIterator]();
+  const batches = batchesOf(machine.contents())?.[Symbol.asyncIterator]();
   await batches?.next();
   await machine.close();
   await expect(batches?.next()).rejects.toThrow("closed");
