@@ -43,10 +43,9 @@ export async function openWithProgramFile<Types extends MachineTypes>(
 ): Promise<TypedStateMachine<Types>> {
   const { machine, dir } = context;
   const program = new ProgramRecord(context, programFile);
+  if (machine.storage.tables !== undefined && dir !== undefined) await discardDrafts(dir);
   const engine = await openEngine(context);
   try {
-    // The engine has locked the folder by now, so these are not the drafts of a running node.
-    if (machine.storage.tables !== undefined && dir !== undefined) await discardDrafts(dir);
     requireProgramFor(machine, engine.backend.ledger);
     return new TypedStateMachine(machine, engine, context, program);
   } catch (error) {

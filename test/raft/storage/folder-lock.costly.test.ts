@@ -103,10 +103,11 @@ test("the state of a database stays locked after its file was replaced", async (
   expect(await lockStateElsewhere(dir)).toBeDefined();
 });
 
-test("an opener that is refused leaves the draft of a running migration", async () => {
+test("an opener is refused by the draft of a running migration, and leaves it", async () => {
   const dir = temporaryFolder();
-  await mkdir(join(dir, "migration"));
-  await lockStateElsewhere(dir);
+  const draft = join(dir, "migration", "draft");
+  await mkdir(draft, { recursive: true });
+  await lockStateElsewhere(draft);
   const database = defineDatabase({ tables: { names: table<string, boolean>() }, commands: {} });
   await expect(openMachine(database, { dir })).rejects.toMatchObject({ code: "locked" });
   expect(await readdir(dir)).toContain("migration");

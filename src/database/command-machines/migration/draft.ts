@@ -1,9 +1,11 @@
 // Runs a `migrate` function. It builds the new state beside the old one, so a failure or a crash leaves nothing half done.
 
 import { randomUUID } from "node:crypto";
-import { rm } from "node:fs/promises";
+import { existsSync } from "node:fs";
+import { readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
+import { FolderLock } from "../../../raft/storage/folder-lock.js";
 import type { Work } from "../../../util/work.js";
 import type { EngineContext } from "../../engine-port.js";
 import { ChangeHistory } from "../../feed/change-history.js";
@@ -22,9 +24,16 @@ import { decodeInitialState } from "../memory/initial-fields.js";
 
 const DRAFTS_FOLDER = "migration";
 
-/** Deletes the tables of migrations that a crash has interrupted. */
-export function discardDrafts(stateDir: string): Promise<void> {
-  return rm(join(stateDir, DRAFTS_FOLDER), { recursive: true, force: true });
+/** Deletes the tables of migrations that a crash has interrupted. @throws StorageFault `locked` if another process still builds one */
+export async function discardDrafts(stateDir: string): Promise<void> {
+  const folder = join(stateDir, DRAFTS_FOLDER);
+  if (!existsSync(folder)) return;
+  for (const entry of await readdir(folder, { withFileTypes: true })) {
+    if (!entry.isDirectory()) continue;
+    const lock = await FolderLock.acquireState(join(folder, entry.name));
+    await lock.release();
+  }
+  await rm(folder, { recursive: true, force: true });
 }
 
 export class Draft {
