@@ -148,6 +148,17 @@ describe("a restore", () => {
     expect([namesIn(target), target.appliedIndex]).toEqual([["old", "next"], 2n]);
   });
 
+  test("converts rows of JSON into a table with a full-text index, which the migration has filled", async () => {
+    const target = open([
+      `CREATE TABLE notes (text); CREATE VIRTUAL TABLE find USING fts5(text, content = notes);
+       CREATE TRIGGER added AFTER INSERT ON notes BEGIN INSERT INTO find (rowid, text) VALUES (new.rowid, new.text); END;
+       CREATE TRIGGER removed AFTER DELETE ON notes BEGIN INSERT INTO find (find, rowid, text) VALUES ('delete', old.rowid, old.text); END;
+       INSERT INTO notes VALUES ('seed')`,
+    ]);
+    await target.restore(9n, chunksOf('{"table":"notes","row":{"text":"moved"}}\n'));
+    expect(target.db.prepare("SELECT text FROM find('moved OR seed')").all()).toEqual([{ text: "moved" }]);
+  });
+
   test("converts rows of JSON, keeps their integers, and makes up no time for a column that they lack", async () => {
     const line = (row: object): string => `${JSON.stringify({ table: "settings", row })}\n`;
     const target = open(["CREATE TABLE settings (value, at DEFAULT CURRENT_TIMESTAMP)"]);

@@ -26,7 +26,9 @@ export async function convertJsonBackup(
   db.exec(`${SHRINKABLE}; PRAGMA synchronous = OFF; BEGIN; ${OWN_TABLES}`);
   migrate(db, migrations.slice(0, 1), TRIAL_STAMP);
   // The backup has the rows that the migration inserts, unless they were deleted since.
-  for (const { name } of tablesOf(db)) db.exec(`DELETE FROM ${quoted(name)}`);
+  // Virtual tables come last, because a trigger may delete from a full-text index, which fails if the row is gone from there.
+  const tables = tablesOf(db).toSorted((a, b) => Number(a.isVirtual) - Number(b.isVirtual));
+  for (const { name } of tables) db.exec(`DELETE FROM ${quoted(name)}`);
   // Each node converts the backup by itself, so no default may read the time.
   replaceFunctions(db);
   try {
