@@ -14,6 +14,8 @@ export function batchedContents(batches: Batches, rest: Omit<StateContents, "rec
     ...rest,
     get records(): Promise<ContentRecord[]> {
       records ??= collect(batches);
+      // A copy of the contents reads this property, and may never wait for it.
+      records.catch(() => {});
       return records;
     },
   };
