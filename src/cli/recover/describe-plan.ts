@@ -22,6 +22,7 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
       `new members:     ${list(only.after)}${renamed}`,
       ...contactLines(plan),
       ...divergedLines(plan),
+      ...versionLines(plan),
       warning,
     ];
   }
@@ -31,6 +32,7 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
     ...[...same].map(([change, groups]) => `${groupsNamed(groups.map((each) => each.group))}: ${change}`),
     ...contactLines(plan),
     ...divergedLines(plan),
+    ...versionLines(plan),
     warning,
   ];
 }
@@ -51,6 +53,13 @@ function divergedLines({ diverged, nodeId }: RecoveryPlan): readonly string[] {
   if (diverged.length === 0) return [];
   return [
     `${groupsNamed(diverged)}: the state of node ${nodeId} differs from that of the former majority. If another node survives, keep it too (--survivors), or recover that one (docs/operate/diverged-replicas.md)`,
+  ];
+}
+
+function versionLines({ changes }: RecoveryPlan): readonly string[] {
+  if (changes.every(({ after }) => after.pendingJumps === undefined)) return [];
+  return [
+    "Version 0.15.0 cannot start on the recovered folder. For a node of that version, use its own command.",
   ];
 }
 
