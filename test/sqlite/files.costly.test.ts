@@ -3,6 +3,7 @@
 import fs, { fstatSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { DatabaseSync, StatementSync } from "node:sqlite";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { batchesOf } from "../../src/raft/runtime/comparison/batched-contents.js";
 import { Scan } from "../../src/raft/runtime/comparison/scan.js";
@@ -336,6 +337,17 @@ test("the main thread reads no row of a large state for a comparison, and gets t
   const digest = await digestOf(machine.contents());
   expect(iterate).not.toHaveBeenCalled();
   expect(digest).toEqual(await digestOf({ format: RECORD_FORMAT, records: await contentsOf(machine) }));
+});
+
+test("a copy of a large listing can be released unread", async () => {
+  const dir = temporaryFolder();
+  const machine = open([BLOBS], dir);
+  await applyOn(machine, addMegabytes(18));
+  const copy = { ...machine.contents() };
+  copy.release?.();
+  await machine.close();
+  await nextTurn();
+  await expect(copy.records).rejects.toThrow();
 });
 
 test("a listing that the machine's close has cut short fails, and leaves no file", async () => {

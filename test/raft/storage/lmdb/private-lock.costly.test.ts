@@ -168,8 +168,8 @@ describe("openExclusively", () => {
   test("opens a file again after it was closed, or after opening it has failed", async () => {
     const file = join(temporaryFolder(), "own.mdb");
     await expect(openExclusively(file, refuse)).rejects.toThrow("EPERM");
-    // @ts-expect-error JavaScript allows an async opener.
-    await expect(openExclusively(file, async () => ({}))).rejects.toThrow("synchronously");
+    const withAsyncOpener = Reflect.apply(openExclusively, undefined, [file, async () => ({})]);
+    await expect(withAsyncOpener).rejects.toThrow("synchronously");
     const first = await openExclusively(file, openRoot);
     await first.put("a", "");
     symlinkSync(file, `${file}.link`);
