@@ -271,7 +271,7 @@ test("reports every part of a stopped node and leaves nothing open or locked", a
   const steps: string[] = [];
   expect(await allFindingsOf(data, (what) => steps.push(what))).toEqual([
     "ok lock: no process uses it",
-    "ok identity: node 1 of cluster new, format version 3",
+    "ok identity: node 1 of cluster new, format version 5",
     `ok checksums: log: 4 entries up to ${NEXT + 3}, term 7, commit ${NEXT + 1}; all pages and checksums are correct`,
     `ok members: voters 1, as of index ${INDEX}`,
     "ok snapshot: a.snap: index 6, 8 bytes, the checksum is correct",
