@@ -53,8 +53,8 @@ export class FolderLock {
   }
 
   /**
-   * Locks the state in `dir`, because a second opener would share its LMDB lock file. Only such calls of others are refused: within
-   * a process, lmdb opens a file only once, and a test may imitate a crash by not closing it.
+   * Locks the state in `dir`, because a second opener would share its LMDB lock file. This thread may lock it again, because
+   * lmdb opens a file only once in a process, and a test may imitate a crash by not closing the state.
    * @throws StorageFault `locked`
    */
   static acquireState(dir: string): Promise<FolderLock> {
