@@ -1,5 +1,5 @@
 # The image runs a node of the placement center, or any of its commands. Build it in the root of the repository:
-#   docker build --file deploy/Dockerfile --tag placement-center:0.15.0 .
+#   docker build --file deploy/Dockerfile --tag placement-center:0.16.0 .
 
 FROM node:26-trixie-slim AS build
 WORKDIR /build

@@ -7,7 +7,7 @@
 name: placement-center
 
 x-node: &node
-  image: placement-center:0.15.0
+  image: placement-center:0.16.0
   # Only the first service builds the image, because concurrent builds of one tag can fail.
   pull_policy: never
   restart: unless-stopped

@@ -92,7 +92,7 @@ spec:
                     app.kubernetes.io/name: placement-center
       containers:
         - name: placement-center
-          image: placement-center:0.15.0
+          image: placement-center:0.16.0
           # The image sets the data folder and the ports.
           args:
             - start
