@@ -21,6 +21,7 @@ import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { Topics } from "../../server/services/own-service.js";
 import { startWordCluster, type WordClusterOptions } from "../../server/services/word-cluster.js";
 import { errorOf, PROTOCOLS, serve, transportTo } from "../../support/calls.js";
+import { drain } from "../../support/iteration.js";
 import { addressesFor, startHost, startWords } from "../../support/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
@@ -314,6 +315,29 @@ test("without a node, a call ends with its deadline, its signal or the transport
   const open = [errorOf(client.touch({})), watch(0)];
   client.close();
   for (const error of await Promise.all(open)) expect(error.code).toBe(Code.Canceled);
+});
+
+test("a stream does not continue on a node that waits to be added, which may join another cluster", async () => {
+  const [at = expect.fail()] = await addressesFor(1);
+  const start = (id: bigint, members?: (typeof at)[]) =>
+    startWords(
+      { ...at, id },
+      {
+        members,
+        routes: () => (router) =>
+          router.rpc(Topics.method.watch, () => createAsyncIterable([{ value: `from node ${id}` }])),
+      },
+    );
+  const first = await start(at.id, [at]);
+  const transport = clusterTransport({ endpoints: [at.address], deadlineMs: 60_000 });
+  onTestFinished(() => transport.close());
+  const { watch } = createClient(Topics, transport);
+  await first.node.leaderKnown({ deadlineMs: 60_000 });
+  await drain(watch({}));
+  await first.close();
+  await start(2n);
+  const error = await errorOf(drain(watch({}, { timeoutMs: 2_000 })));
+  expect(error.message).toContain("another cluster");
 });
 
 test("calls reach the node that has their group", async () => {

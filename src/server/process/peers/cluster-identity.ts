@@ -12,6 +12,7 @@ import {
 } from "../../../protocol/folder-records.js";
 import { markAsNotStarted } from "../../../protocol/retry-safety.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
+import { isBuiltIn } from "../../../rpc/calls/built-in.js";
 import { PINNED, RECOVERED_AT } from "../../../rpc/wire/headers.js";
 import type { HostIdentities } from "./host-identities.js";
 
@@ -70,8 +71,8 @@ export class ClusterIdentity {
     // A recovery under a new cluster id keeps the folders.
     const isOwn = shareFolder(report.folders, folders) && !(hasOtherName && modes.includes(PINNED));
     // With many groups, a caller may know only nodes that share no group with this one.
-    const knowsAllNodes = folders.size > 0 && !manyGroups && identities.knowsAllMembers;
-    if (!isOwn && (knowsAllNodes || hasOtherName || areDifferentClusters(report.folders, folders)))
+    const needsProof = folders.size > 0 && !manyGroups && (identities.knowsAllMembers || mayResume(method));
+    if (!isOwn && (needsProof || hasOtherName || areDifferentClusters(report.folders, folders)))
       throw otherCluster(
         "the node at this address belongs to another cluster than the caller, or has lost its data folder",
         method,
@@ -83,6 +84,14 @@ export class ClusterIdentity {
     if (this.#recognised.size >= MAX_REMEMBERED) this.#recognised.clear();
     this.#recognised.add(expected);
   }
+}
+
+/**
+ * Whether the request may hold a position that only the caller's cluster understands. A node that does not know its members yet could
+ * accept it, and then join a restored cluster. The built-in streams check their positions themselves.
+ */
+function mayResume(method: DescMethod | undefined): boolean {
+  return method?.methodKind === "server_streaming" && !isBuiltIn(method);
 }
 
 function otherCluster(problem: string, method: DescMethod | undefined): Error {
