@@ -1,7 +1,7 @@
 // Parses command-line arguments. Each error message says what is expected. Commander prints it and exits with status 2.
 
 import { type Command, InvalidArgumentError, Option } from "commander";
-import { WITHOUT_RESTORED_BEFORE } from "../admin/restored-before.js";
+import { WITHOUT_RESTORED_BEFORE } from "../admin/restore-options.js";
 import { parseAddress } from "../client/endpoints.js";
 import { formatAddress, trimAddresses } from "../rpc/dialing/address.js";
 import { parseEtcdAddress, parsePeers } from "../store/config.js";

@@ -87,6 +87,22 @@ test("streams end at a node that was added after the recovery", async () => {
   await expectEnded();
 });
 
+test("streams end after a cluster of one node is recovered without a jump", async () => {
+  const [at] = await addressesFor(1);
+  const options = { dataDir: temporaryFolder(), members: new Map([[at.id, at.address]]) };
+  const center = await startCenter(at, options);
+  const transport = clusterTransport({ endpoints: [at.address], ...PATIENT });
+  onTestFinished(() => transport.close());
+  const metrics = createClient(RaftMetricsService, transport);
+  const stream = resumeStream(metrics.watchMetrics, {}, () => ({}));
+  await Promise.all([stream.next(), metrics.members({})]);
+  await center.close();
+  const { isComplete } = await recoverNode(options.dataDir, { reuseClusterId: true, keepIndex: true });
+  expect(isComplete).toBe(false);
+  await startCenter(at, options);
+  expect(await drain(stream).catch((error: unknown) => errorDetail(error)?.reason)).toBe("compacted");
+});
+
 test("a feed does not wait for an index that a recovery has lost", async () => {
   const [at] = await addressesFor(1);
   const options = { ...CLUSTER, id: 1, dataDir: temporaryFolder(), members: [at], machine: first };

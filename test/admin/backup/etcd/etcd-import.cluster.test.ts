@@ -223,6 +223,7 @@ describe("dry runs and rejected restores", () => {
 test("a snapshot that a running etcd has saved is restored only if it is known whether it is outdated", async () => {
   const file = fileOf(recorded("empty.db"));
   await expect(restoreBeside(file, { outdated: undefined })).rejects.toThrow(/--outdated.*--no-outdated/);
+  await expect(restoreBeside(file, JSON.parse('{ "outdated": "true" }'))).rejects.toThrow("true or false");
   const node = [
     "--data",
     join(dirname(file), "data"),
