@@ -53,6 +53,8 @@ const ENUMERATIONS = names("enum nativeenum picklist");
 const UNKNOWN = names("any unknown");
 /** The checks of zod 4 that run only zod's own code. */
 const PLAIN_CHECK = /^(less_than|greater_than|multiple_of|\w+_(format|equals)|(min|max)_\w+|describe|meta)$/;
+/** The same for the validations in a pipe of Valibot. */
+const PLAIN_VALIDATION = /^((min|max|gt|lt|not)_\w+|length|size|non_empty|integer|regex|email|url|uuid)$/;
 
 /** @param root the whole schema, to which JSON Schema may refer */
 export function readPart(part: object, root: object): SchemaPart {
@@ -63,7 +65,8 @@ export function readPart(part: object, root: object): SchemaPart {
   if (stages.length > 0) {
     // Only the first stage that does anything sees the caller's input.
     const first = stages.find((stage) => !passesThrough(definitionOf(stage))) ?? ANYTHING;
-    return { form: "all", parts: [first], hasCallback: true };
+    const isPlain = !hasCallback(definition) && stages.slice(1).every(isPlainAction);
+    return { form: "all", parts: [first], hasCallback: !isPlain };
   }
   const form = formOf(definition);
   const isUnknownType = form.form === "anything" && !UNKNOWN.has(typeOf(definition));
@@ -88,6 +91,11 @@ function objectsIn(...members: readonly unknown[]): object[] {
 
 function passesThrough(definition: Fields): boolean {
   return UNKNOWN.has(typeOf(definition)) && !hasCallback(definition) && definition["pipe"] === undefined;
+}
+
+function isPlainAction(stage: object): boolean {
+  const { kind, type } = definitionOf(stage);
+  return kind === "metadata" || (kind === "validation" && PLAIN_VALIDATION.test(String(type)));
 }
 
 function hasCallback(definition: Fields): boolean {
@@ -137,6 +145,8 @@ function formOf(definition: Fields): Form {
     case "array":
       return container("array", {}, element ?? item ?? type);
     case "tuple":
+      // Valibot drops surplus items, where zod refuses them.
+      return container("array", items, definition["kind"] === "schema" ? undefined : (rest ?? ANYTHING));
     case "stricttuple":
     case "loosetuple":
     case "tuplewithrest":
@@ -177,7 +187,11 @@ function formOfWrapper(definition: Fields): Form {
     isLazy && lazyPartOf(definition),
     isWrapper && !isPreprocess && (innerType ?? wrapped ?? schema ?? type),
   );
-  return parts.length === 0 ? { form: "anything" } : { form: "all", parts };
+  const [inner] = parts;
+  if (inner === undefined) return { form: "anything" };
+  // A default applies only to an absent value, so a tag that has one still tells variants apart.
+  const defaulted = name === "default" ? formOf(definitionOf(inner)) : undefined;
+  return defaulted?.form === "scalar" ? defaulted : { form: "all", parts };
 }
 
 function formOfJsonSchema(definition: Fields, root: object): Form {

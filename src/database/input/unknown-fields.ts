@@ -83,8 +83,14 @@ export class UnknownFields {
       ancestors.push(value);
       if (kind === "object") visitFields(value as Fields, readers, prefix, choices);
       else {
-        for (const [at, item] of contentsOf(value, kind).entries())
+        for (const [at, item] of contentsOf(value, kind).entries()) {
+          // A list may be long, and one item is enough to refuse it.
+          if (item !== undefined && readers.every((reader) => dropsItem(reader, at))) {
+            found.add(prefix + at);
+            break;
+          }
           if (isObject(item)) visit(item, partsOfItem(readers, at), prefix, choices);
+        }
       }
       ancestors.pop();
     };
@@ -234,6 +240,10 @@ export class UnknownFields {
     }
     return false;
   }
+}
+
+function dropsItem({ kind, fields, rest }: Container, at: number): boolean {
+  return rest === undefined && kind === "array" && at >= fields.size;
 }
 
 /** @param at counts the keys of a map too */

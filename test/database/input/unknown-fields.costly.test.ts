@@ -53,6 +53,17 @@ test.each<[string, InputSchema]>([
   ["zod/mini", mini.union([mini.object({ scope: mini.string() }), mini.any()])],
   ["zod 3", z3.discriminatedUnion("scope", [...ofZod3]).refine(unreachable)],
   ["Valibot", v.pipe(v.variant("scope", ofValibot), v.check(unreachable))],
+  [
+    "a variant with Valibot's own checks",
+    v.union([v.object({ scope: v.pipe(v.string(), v.minLength(1), v.description("whose")) }), v.any()]),
+  ],
+  [
+    "a variant whose tag has a default",
+    z.discriminatedUnion("scope", [
+      ofZod[0].extend({ scope: z.literal("topic").default("topic") }),
+      ofZod[1],
+    ]),
+  ],
   ["ArkType", type({ scope: "'topic'", before: "number" }).or({ scope: "'tenant'" })],
 ])("a field is found that is dropped by %s", (_, schema) => {
   expect(droppedBy(schema, PURGE)).toEqual(["before"]);
@@ -66,11 +77,27 @@ test.each<[string, InputSchema]>([
   ["a preprocess of zod 3", z3.preprocess(unreachable, ofZod3[1])],
   ["a record of zod 3", ofZod3[1].and(z3.record(z3.unknown()))],
   ["a transform of Valibot", v.pipe(v.unknown(), v.transform(Object), ofValibot[1])],
+  [
+    "a variant that a check of Valibot may choose",
+    v.union([v.object({ scope: v.pipe(v.string(), v.check(unreachable)) }), v.any()]),
+  ],
+  [
+    "a variant whose tag has a fallback",
+    z.union([ofZod[0].extend({ scope: z.literal("topic").catch("topic") }), ofZod[1]]),
+  ],
   ["a record of Valibot", v.intersect([ofValibot[1], v.record(v.string(), v.unknown())])],
   ["an index signature of ArkType", type({ scope: "string", "[string]": "unknown" })],
   ["an unknown library", { "~standard": { version: 1, validate: () => ({ value: {} }) } }],
 ])("no field is found that may be kept by %s", (_, schema) => {
   expect(droppedBy(schema, PURGE)).toEqual([]);
+});
+
+test.each<[string, v.GenericSchema, string[]]>([
+  ["tuple", v.tuple([v.string()]), ["range.1"]],
+  ["looseTuple", v.looseTuple([v.string()]), []],
+  ["tupleWithRest", v.tupleWithRest([v.string()], v.string()), []],
+])("a surplus item is found only if Valibot's %s drops it", (_, range, dropped) => {
+  expect(droppedBy(v.object({ range }), { range: ["a", "z"] })).toEqual(dropped);
 });
 
 test("a path names fields, but neither indexes nor keys", () => {
