@@ -422,6 +422,14 @@ test.each<[string, Facts, string, RegExp]>([
   expectKnownCommands(advice.join());
 });
 
+test("doctor advises the restart of a node that has the failure in question", () => {
+  const found = checkGroups(facts({ member: (_, node) => failed(node === 3n ? "late" : "early") }));
+  expect(found.filter(({ check }) => check === "failed").map(({ advice }) => advice)).toEqual([
+    expect.stringContaining("stop node 1"),
+    expect.stringContaining("stop node 3"),
+  ]);
+});
+
 test("does not call a group safe if no replica knows its voters", () => {
   const found = checkGroups(facts({ groups: 1, member: () => ({ ...damaged, voters: [] }) }));
   expect(found.filter(({ check }) => check === "quorum")).toMatchObject([
