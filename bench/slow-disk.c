@@ -81,6 +81,16 @@ static int on_link(const char *from, const char *to) {
   return status(linkat(backing, relative(from), backing, relative(to), 0));
 }
 
+/* A node opens its log through a link. FUSE would give a hard link a cache of its own, in which the file's size is out of date. */
+static int on_symlink(const char *target, const char *path) { return status(symlinkat(target, backing, relative(path))); }
+
+static int on_readlink(const char *path, char *target, size_t capacity) {
+  ssize_t length = readlinkat(backing, relative(path), target, capacity - 1);
+  if (length < 0) return -errno;
+  target[length] = '\0';
+  return 0;
+}
+
 static int on_chmod(const char *path, mode_t mode, File *file) {
   return status(file ? fchmod(file->fh, mode) : fchmodat(backing, relative(path), mode, 0));
 }
@@ -113,6 +123,8 @@ static const struct fuse_operations operations = {
   .unlink = on_unlink,
   .rename = on_rename,
   .link = on_link,
+  .symlink = on_symlink,
+  .readlink = on_readlink,
   .chmod = on_chmod,
   .statfs = on_statfs,
   .readdir = on_readdir,
