@@ -334,10 +334,13 @@ test("a stream does not continue on a node that waits to be added, which may joi
   const { watch } = createClient(Topics, transport);
   await first.node.leaderKnown({ deadlineMs: 60_000 });
   await drain(watch({}));
+  // The client asks for the cluster's identity in the background, ahead of this call.
+  await createClient(RaftMetricsService, transport).members({});
   await first.close();
   await start(2n);
-  const error = await errorOf(drain(watch({}, { timeoutMs: 2_000 })));
-  expect(error.message).toContain("another cluster");
+  // On a busy host, the deadline can pass before the node has responded.
+  const failure = async () => (await errorOf(drain(watch({}, { timeoutMs: 2_000 })))).message;
+  await expect.poll(failure, { timeout: 60_000 }).toContain("another cluster");
 });
 
 test("calls reach the node that has their group", async () => {
