@@ -71,11 +71,13 @@ function allocateLock(lock: string, sharedLock: string): void {
 }
 
 /**
- * Prefers a symbolic link, with which tools such as `lsof` still show the file's own name. Windows allows those only
- * with special rights.
+ * Prefers a symbolic link, with which tools such as `lsof` still show the file's own name. Windows allows those only with special
+ * rights. Other systems get no hard link, because FUSE may cache each name separately, so that the file would not show the writes.
  */
 function tryToLink(file: string, link: string): boolean {
-  return [() => symlinkSync(basename(file), link, "file"), () => linkSync(file, link)].some((create) => {
+  const ways = [() => symlinkSync(basename(file), link, "file")];
+  if (process.platform === "win32") ways.push(() => linkSync(file, link));
+  return ways.some((create) => {
     try {
       create();
     } catch {

@@ -59,9 +59,10 @@ describe.skipIf(process.platform === "win32")("another process that opens a file
     expect(await keysAfterReader(file, openRoot(file))).toEqual(["a", "c"]);
   });
 
-  test.each<[string, Partial<Record<"symlinkSync" | "linkSync", () => void>>]>([
+  test.each<[string, Partial<Record<"symlinkSync" | "linkSync", typeof linkSync>>]>([
     ["symbolic links", {}],
     ["only hard links", { symlinkSync: refuse }],
+    ["hard links that have a cache of their own", { symlinkSync: refuse, linkSync: copyFileSync }],
     ["symbolic links that succeed without effect", { symlinkSync: () => {} }],
     ["no links", { symlinkSync: refuse, linkSync: refuse }],
   ])("cannot undo a commit behind a private lock, on a system with %s", async (_system, replaced) => {
@@ -80,6 +81,8 @@ describe.skipIf(process.platform === "win32")("another process that opens a file
     }
     expect(readdirSync(dir).toSorted()).toEqual(["own.mdb", "own.mdb-writer-lock"]);
     expect(await keysAfterReader(file, root)).toEqual(["a", "b", "c"]);
+    await root.close();
+    expect([...openRoot(file).getKeys()]).toEqual(["a", "b", "c"]);
   });
 
   test.each(["original", "compacted"])("cannot undo a batch in the log's %s file", async (kind) => {
