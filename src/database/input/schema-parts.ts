@@ -15,6 +15,8 @@ export interface Container {
   readonly fields: ReadonlyMap<string, object>;
   /** The part for all other contents. Undefined if they are dropped or refused. */
   readonly rest: object | undefined;
+  /** Whether that part refuses everything, as in a strict object of zod. */
+  readonly isStrict: boolean;
   /** The part for the keys of a map or a record. */
   readonly keys?: object | undefined;
 }
@@ -48,13 +50,17 @@ const SCALARS = names(
 const PLAIN_WRAPPERS = names(
   "optional exactoptional nullable nullish undefinedable nonoptional nonnullable nonnullish readonly branded",
 );
-const WRAPPERS_WITH_CALLBACK = names("default prefault catch effects");
+const DEFAULTS = names("default prefault");
+const WRAPPERS_WITH_CALLBACK = names("catch effects");
 const ENUMERATIONS = names("enum nativeenum picklist");
 const UNKNOWN = names("any unknown");
 /** The checks of zod 4 that run only zod's own code. */
 const PLAIN_CHECK = /^(less_than|greater_than|multiple_of|\w+_(format|equals)|(min|max)_\w+|describe|meta)$/;
-/** The same for the validations in a pipe of Valibot. */
+/** The functions with which zod 4.7 and later overwrite a string. */
+const PLAIN_OVERWRITES = names("trimTx toLowerCaseTx toUpperCaseTx");
+/** The validations and transformations in a pipe of Valibot that run only its own code. */
 const PLAIN_VALIDATION = /^((min|max|gt|lt|not)_\w+|length|size|non_empty|integer|regex|email|url|uuid)$/;
+const PLAIN_TRANSFORMATIONS = names("trim trim_start trim_end to_lower_case to_upper_case brand readonly");
 
 /** @param root the whole schema, to which JSON Schema may refer */
 export function readPart(part: object, root: object): SchemaPart {
@@ -95,29 +101,46 @@ function passesThrough(definition: Fields): boolean {
 
 function isPlainAction(stage: object): boolean {
   const { kind, type } = definitionOf(stage);
+  if (kind === "transformation") return PLAIN_TRANSFORMATIONS.has(type);
   return kind === "metadata" || (kind === "validation" && PLAIN_VALIDATION.test(String(type)));
 }
 
 function hasCallback(definition: Fields): boolean {
   const { checks, fn, fallback, async, default: defaultValue } = definition;
-  const isOwnCheck = ({ check, fn: ownFormat }: Fields): boolean =>
-    check !== undefined && (ownFormat !== undefined || !PLAIN_CHECK.test(String(check)));
   return (
     WRAPPERS_WITH_CALLBACK.has(typeOf(definition)) ||
+    (DEFAULTS.has(typeOf(definition)) && !isPlainDefault(definition)) ||
     async === true ||
     [fn, fallback, defaultValue].some((member) => typeof member === "function") ||
     objectsIn(checks).map(definitionOf).some(isOwnCheck)
   );
 }
 
+function isOwnCheck({ check, fn: ownFormat, tx }: Fields): boolean {
+  if (check === "overwrite") return !PLAIN_OVERWRITES.has(Object(tx).name);
+  return check !== undefined && (ownFormat !== undefined || !PLAIN_CHECK.test(String(check)));
+}
+
+/**
+ * Reading `defaultValue` would call the program's function for it. Since zod 4.7, its getter is anonymous, and is marked if it
+ * has such a function. The inner part counts too, because a scalar with a default is read as one part.
+ */
+function isPlainDefault(definition: Fields): boolean {
+  const getter = Object.getOwnPropertyDescriptor(definition, "defaultValue")?.get;
+  const isConstant = getter?.name === "" && !("~defaultFn" in getter);
+  return isConstant && !objectsIn(definition["innerType"]).map(definitionOf).some(hasCallback);
+}
+
 function container(kind: ObjectKind, fields: unknown, rest: unknown, keys?: unknown): Container {
   const declared = Object.entries<unknown>(Object(fields));
-  const [other] = objectsIn(rest).filter((part) => typeOf(definitionOf(part)) !== "never");
+  const [other] = objectsIn(rest);
+  const isStrict = other !== undefined && typeOf(definitionOf(other)) === "never";
   return {
     form: "container",
     kind,
     fields: new Map(declared.map(([name, part]) => [name, isObject(part) ? part : ANYTHING])),
-    rest: other,
+    rest: isStrict ? undefined : other,
+    isStrict,
     keys: objectsIn(keys)[0],
   };
 }
@@ -181,7 +204,7 @@ function formOfWrapper(definition: Fields): Form {
   const name = typeOf(definition);
   // Valibot passes the input to the getter of a lazy schema, which may choose by it.
   const isLazy = name === "lazy" && typeof getter === "function" && getter.length === 0;
-  const isWrapper = PLAIN_WRAPPERS.has(name) || WRAPPERS_WITH_CALLBACK.has(name);
+  const isWrapper = PLAIN_WRAPPERS.has(name) || DEFAULTS.has(name) || WRAPPERS_WITH_CALLBACK.has(name);
   const isPreprocess = Object(effect).type === "preprocess";
   const parts = objectsIn(
     isLazy && lazyPartOf(definition),

@@ -181,7 +181,16 @@ export class UnknownFields {
       if (isAccepted === true) return undecided;
     }
     // In an intersection, zod may still take a strict variant that has refused the fields of the other side.
-    return fitting;
+    return fitting.filter(
+      (variant) =>
+        undecided.includes(variant) || variant.readers.some((reader) => this.#mayRefuseNames(reader, value)),
+    );
+  }
+
+  #mayRefuseNames(reader: Reader, value: Fields): boolean {
+    if (reader === undefined || reader.isStrict) return true;
+    const { keys } = reader;
+    return keys !== undefined && Object.keys(value).some((name) => this.#accepts(keys, name) !== true);
   }
 
   #meetsDemands(reader: Reader, value: Fields): boolean {

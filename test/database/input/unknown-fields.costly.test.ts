@@ -58,6 +58,18 @@ test.each<[string, InputSchema]>([
     v.union([v.object({ scope: v.pipe(v.string(), v.minLength(1), v.description("whose")) }), v.any()]),
   ],
   [
+    "a strict variant in an intersection",
+    z
+      .object({})
+      .and(z.union([z.record(z.string(), z.number()), z.looseObject({ id: z.any() }), scoped.strict()])),
+  ],
+  ["a variant that trims", z.union([z.object({ scope: z.string().trim().toLowerCase() }), z.any()])],
+  ["a variant that trims in Valibot", v.union([v.object({ scope: v.pipe(v.string(), v.trim()) }), v.any()])],
+  [
+    "a variant with constant defaults",
+    z.union([scoped.extend({ limit: z.int().default(10), ids: z.array(z.int()).prefault([]) }), z.any()]),
+  ],
+  [
     "a variant whose tag has a default",
     z.discriminatedUnion("scope", [
       ofZod[0].extend({ scope: z.literal("topic").default("topic") }),
@@ -74,6 +86,14 @@ test.each<[string, InputSchema]>([
   ["a union with JSON", z.union([z.strictObject({ ref: z.string() }), z.json()])],
   ["a preprocess", z.preprocess(unreachable, scoped)],
   ["a variant that a refinement may choose", z.union([scoped.refine(unreachable), scoped.loose()])],
+  ...Object.entries({
+    "a default that is computed": z.object({ id: z.boolean().default(unreachable) }),
+    "a refinement under a default": z.object({ scope: z.string().refine(unreachable).default("all") }),
+    "a function that overwrites a value": z.object({ scope: z.any().overwrite(unreachable) }),
+  }).map(([name, variant]): [string, InputSchema] => [
+    `a variant after ${name}`,
+    z.union([variant, z.any()]),
+  ]),
   ["a preprocess of zod 3", z3.preprocess(unreachable, ofZod3[1])],
   ["a record of zod 3", ofZod3[1].and(z3.record(z3.unknown()))],
   ["a transform of Valibot", v.pipe(v.unknown(), v.transform(Object), ofValibot[1])],
@@ -173,6 +193,7 @@ function counted<Result>(callback: (value: unknown) => Result): (value: unknown)
 const LEAVES: readonly Sample[] = [
   { text: "string", schema: z.string(), inputs: fc.constantFrom("x", "y") },
   { text: "min(2)", schema: z.number().min(2), inputs: fc.constant(2) },
+  { text: "trim", schema: z.string().trim().min(1), inputs: fc.constantFrom("x", " ") },
   { text: "'x'", schema: z.literal("x"), inputs: fc.constant("x") },
   { text: "'y'", schema: z.literal("y"), inputs: fc.constant("y") },
   { text: "unknown", schema: z.unknown(), inputs: surplus },
@@ -184,8 +205,10 @@ const PLAIN_WRAPPERS: Record<string, Wrap> = {
   optional: (schema) => schema.optional(),
   nullable: (schema) => schema.nullable(),
   lazy: (schema) => z.lazy(() => schema),
+  constantDefault: (schema) => schema.default("x"),
 };
 const WRAPPERS_WITH_CALLBACK: Record<string, Wrap> = {
+  constantDefault: (schema) => schema.default([]),
   refine: (schema) => schema.refine(counted((value) => String(JSON.stringify(value)).length % 4 > 0)),
   transform: (schema) => schema.transform(counted((value) => value)),
   preprocess: (schema) =>
