@@ -92,7 +92,7 @@ export async function restoreEtcdSnapshot(path: string, request: EtcdRestoreRequ
 
 /** Only a running etcd writes a file with a checksum, so clients may have seen later revisions. */
 async function requireKnownAge(path: string, request: EtcdRestoreRequest): Promise<void> {
-  if (request.outdated !== undefined || request.rehearsal === true) return;
+  if (typeof request.outdated === "boolean" || request.rehearsal === true) return;
   const file = await BoltFile.open(path);
   await file.close();
   if (!file.hasChecksum) return;
