@@ -12,7 +12,7 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
   const renamed = newClusterId === clusterId ? "" : `, as cluster ${newClusterId}`;
   const warning =
     lost.length === 0
-      ? "Nothing is lost: all members stay. Run the same command on each of them."
+      ? "Nothing is lost, unless this folder is an old copy: all members stay. Run the same command on each of them."
       : `Writes that only node ${lost.join(", ")} had are lost. Never start a lost node again, even if \`doctor\` advises it.`;
   const [only] = changes;
   if (group !== undefined && only !== undefined) {
