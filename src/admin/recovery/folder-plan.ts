@@ -177,7 +177,8 @@ function planProcess(folder: MembershipRewrite, request: RecoveryRequest): Folde
     const before = recordOf(replica);
     const recovered = groups.get(replica.groupId)?.membership;
     if (recovered === undefined) return [replica.groupId, withAddresses(before, addresses)];
-    const after = withAddresses({ ...recovered, bootstrapId: before.bootstrapId }, addresses);
+    const { bootstrapId, jumpTerm } = before;
+    const after = withAddresses({ ...recovered, bootstrapId, jumpTerm }, addresses);
     requireAddresses(addressMap(after.addresses));
     return [replica.groupId, after];
   });

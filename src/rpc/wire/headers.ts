@@ -18,6 +18,15 @@ export const PINNED = "pinned";
 /** Is followed by the time of the last recovery that the caller knows of, or 0. A node that knows of a later one rejects the call. */
 export const RECOVERED_AT = "recovered-at=";
 
+/**
+ * Is sent with the responses of an application's services once their group has been restored or recovered. It holds the term of the
+ * group's last jump in decimal, or `JUMP_PENDING`.
+ */
+export const JUMP_HEADER = "raft-jump";
+
+/** The group has been restored or recovered, and has yet to jump. */
+export const JUMP_PENDING = "pending";
+
 /** Names the group of a call, in decimal. Without it, the call is for group 0. */
 export const GROUP_HEADER = "raft-group";
 

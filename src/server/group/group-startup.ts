@@ -44,6 +44,8 @@ export interface GroupBootstrap {
   readonly isSplit?: boolean | undefined;
   /** The jumps that the parent has yet to make after a recovery. The lost nodes may have used the new group's indexes too. */
   readonly pendingJumps?: number | undefined;
+  /** The first term of a group whose `state` comes from a backup. */
+  readonly jumpTerm?: Term | undefined;
   /** Writes the receipts of idempotency keys that a group inherits from its parent. */
   readonly writeReceipts?: ((sink: SnapshotSink) => Promise<void>) | undefined;
   /** A `state` from a backup or a split ends with this entry, and its group begins in `currentTerm`. */

@@ -31,7 +31,12 @@ export interface Membership {
   readonly bootstrapId?: bigint;
   /** @internal Set from a restore or a recovery until the group has jumped (`IndexJump`). Only version 0.15.0 has set more than 1. */
   readonly pendingJumps?: number;
+  /** @internal The term in which the group has last continued after a restore or a recovery. */
+  readonly jumpTerm?: bigint;
 }
+
+/** What a membership passes on to the next one. */
+type Lineage = Pick<Partial<MembershipRecord>, "bootstrapId" | "pendingJumps" | "jumpTerm">;
 
 /** The index at which the log of a new cluster begins. It has no snapshot and no state. */
 export const BOOTSTRAP_INDEX: LogIndex = 1n;
@@ -46,7 +51,7 @@ export function membershipOf(
   confState: ConfState,
   index: LogIndex,
   addresses: ReadonlyMap<NodeId, string>,
-  { bootstrapId, pendingJumps }: Pick<Partial<MembershipRecord>, "bootstrapId" | "pendingJumps"> = {},
+  { bootstrapId, pendingJumps, jumpTerm }: Lineage = {},
 ): Membership {
   const known = new Map<NodeId, string>();
   const membership = {
@@ -59,6 +64,7 @@ export function membershipOf(
     addresses: known,
     ...(bootstrapId !== undefined && { bootstrapId }),
     ...(pendingJumps !== undefined && { pendingJumps }),
+    ...(jumpTerm !== undefined && { jumpTerm }),
   };
   for (const id of memberIds(membership)) {
     const address = addresses.get(id);
@@ -102,6 +108,7 @@ export function toRecord(membership: Membership): MembershipRecord {
     addresses: addressList(membership.addresses),
     bootstrapId: membership.bootstrapId,
     pendingJumps: membership.pendingJumps,
+    jumpTerm: membership.jumpTerm,
   });
 }
 

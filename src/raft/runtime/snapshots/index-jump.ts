@@ -240,7 +240,7 @@ export class IndexJump implements MessageHooks {
     const { log, term } = node.raft;
     const from = log.lastIndex();
     const index = this.#target;
-    const membership = toRecord({ ...members, index });
+    const membership = toRecord({ ...members, index, jumpTerm: term });
     const data = toBinary(SnapshotDescriptorSchema, { ...copy.descriptor, membership });
     const metadata = { index, term, confState: confStateOf(members) };
     if (!node.restoreAsLeader(create(SnapshotSchema, { data, metadata }))) return;

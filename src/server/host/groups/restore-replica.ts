@@ -89,6 +89,7 @@ export class ReplicaRestores {
         members: [{ id: host.options.id, address }],
         state: body(),
         stateId: restoredStateId(backup),
+        jumpTerm: term,
         position: { index: maxOf(index, backup.index), term: backup.term, currentTerm: term },
       });
     } catch (error) {
