@@ -136,8 +136,9 @@ test("a migration in slices gives what it gives on plain objects, and later snap
       };
       const [copied, old] = [initial(), initial()];
       for (const state of [copied, old]) editAndPad(state, first);
+      // Both arguments are new objects, so a reference to the root of a state leads to neither.
       const [model, before] = [{ ...copied }, textOf(old)];
-      migrate(model, old);
+      migrate(model, { ...old });
       const source = await standalone(previous);
       await source.commands.pad(first);
       const next = padded({ previous, migrate, ...(isCustom && CONVERSIONS) });
