@@ -160,6 +160,8 @@ class Conversation {
     if (isLast) {
       served.hasResponded = true;
       served.hasTrailers = flag;
+      // As with the streams of Node.js, no `drain` follows the end.
+      served.waitsForCapacity = false;
       stream.end(data, flag ? encodeTrailers(request.fields) : undefined);
     } else served.waitsForCapacity = !stream.write(data);
   }
